@@ -16,9 +16,16 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
+// oneStepPlan returns a plan whose only step calls work.
+func oneStepPlan(host string, work func(context.Context) error) *lifecycle.Plan {
+	steps := []lifecycle.Step{{ID: "work", Effect: lifecycle.Idempotent, Timeout: 2 * time.Hour, Do: work}}
+	return &lifecycle.Plan{Kind: "test", Target: host, Steps: steps}
+}
+
 func TestConclusionsAreRecorded(t *testing.T) {
 	conclusions := map[string]rollout.Conclusion{
-		"noted": {Note: "stays out"}, "left": {Skipped: true, Note: "asleep"},
+		"noted":    {Note: "stays out"},
+		"left":     {Skipped: true, Note: "asleep"},
 		"deferred": {Skipped: true, Note: "dead", Deferred: "no response"},
 		"broken":   {Skipped: true, Note: "stays out", Halt: "not verified"},
 	}
@@ -32,23 +39,26 @@ func TestConclusionsAreRecorded(t *testing.T) {
 			}
 			return nil
 		}
-		steps := []lifecycle.Step{{ID: "work", Effect: lifecycle.Idempotent, Do: work}}
-		return &lifecycle.Plan{Kind: "test", Target: host, Steps: steps}, nil
+		return oneStepPlan(host, work), nil
 	}
 	j := journal.NewMemory()
+
 	require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(r.Run(t.Context(), engine.WithJournal(j))))
 
 	status, err := scheduler.Load(t.Context(), j, r.ID)
 	require.NoError(t, err)
 	require.Equal(t, "not verified", status.Hosts.Halted)
-	for i, want := range []struct {
+	wantHosts := []struct {
 		outcome lifecycle.Outcome
 		message string
 	}{
-		{lifecycle.OutcomeDone, "^stays out$"}, {lifecycle.OutcomeSkipped, "^asleep$"},
+		{lifecycle.OutcomeDone, "^stays out$"},
+		{lifecycle.OutcomeSkipped, "^asleep$"},
 		{lifecycle.OutcomeDeferred, "^no response; dead$"},
-		{lifecycle.OutcomeFailed, "no disk; stays out$"}, {"", "^$"},
-	} {
+		{lifecycle.OutcomeFailed, "no disk; stays out$"},
+		{"", "^$"}, // never started
+	}
+	for i, want := range wantHosts {
 		require.Equal(t, want.outcome, status.Hosts.Hosts[i].Outcome)
 		require.Regexp(t, want.message, status.Hosts.Hosts[i].Message)
 	}
@@ -63,47 +73,45 @@ func TestDeferredHostDoesNotTakeTheRunOfAnotherHost(t *testing.T) {
 	}
 	r.Plan = func(_ context.Context, host string) (*lifecycle.Plan, error) {
 		work := func(context.Context) error { runs[host]++; return nil }
-		steps := []lifecycle.Step{{ID: "work", Effect: lifecycle.Idempotent, Do: work}}
-		return &lifecycle.Plan{Kind: "test", Target: host, Steps: steps}, nil
+		return oneStepPlan(host, work), nil
 	}
 	j := journal.NewMemory()
-	admit := func(scheduler.Status) error { return nil }
+
 	for range 3 {
 		require.ErrorIs(t, r.Run(t.Context(), engine.WithJournal(j)), lifecycle.Deferred)
-		old, err := scheduler.Load(t.Context(), j, r.ID)
-		require.NoError(t, err)
-		require.NoError(t, scheduler.Reopen(t.Context(), old, scheduler.Reopening{}, admit, engine.WithJournal(j)))
+		reopen(t, j, r.ID)
 	}
+
 	require.Equal(t, map[string]int{"gpu": 3, "gpu_2": 1}, runs)
 }
 
 func TestIdleHostIsACanaryOnlyIfItWasVerified(t *testing.T) {
-	for name, c := range map[string]struct {
+	tests := map[string]struct {
 		first          rollout.Conclusion
 		wantBeforeSoak int // number of hosts
 	}{
-		"idle":     {rollout.Conclusion{Idle: true}, 2},
-		"verified": {rollout.Conclusion{Idle: true, Verified: true}, 1},
-	} {
+		"idle":     {first: rollout.Conclusion{Idle: true}, wantBeforeSoak: 2},
+		"verified": {first: rollout.Conclusion{Idle: true, Verified: true}, wantBeforeSoak: 1},
+	}
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var starts []time.Time
 				r := scheduler.Rollout{Rollout: rollout.Rollout{Hosts: []string{"a", "b", "c"}}}
 				r.Policy.Canary, r.Policy.Waves.Soak = 1, lifecycle.Duration(time.Hour)
 				r.Conclude = func(_ rollout.Progress, run journal.Status) rollout.Conclusion {
-					return map[string]rollout.Conclusion{"a": c.first}[run.Target]
+					return map[string]rollout.Conclusion{"a": tt.first}[run.Target]
 				}
 				r.Plan = func(_ context.Context, host string) (*lifecycle.Plan, error) {
 					work := func(context.Context) error { starts = append(starts, time.Now()); return nil }
-					steps := []lifecycle.Step{{ID: "work", Effect: lifecycle.Idempotent, Do: work}}
-					return &lifecycle.Plan{Kind: "test", Target: host, Steps: steps}, nil
+					return oneStepPlan(host, work), nil
 				}
 				j := journal.NewMemory()
 
 				require.NoError(t, r.Run(t.Context(), engine.WithJournal(j)))
 
 				followsSoak := func(start time.Time) bool { return start.Sub(starts[0]) >= time.Hour }
-				require.Equal(t, c.wantBeforeSoak, slices.IndexFunc(starts, followsSoak))
+				require.Equal(t, tt.wantBeforeSoak, slices.IndexFunc(starts, followsSoak))
 				status, err := scheduler.Load(t.Context(), j, r.ID)
 				require.NoError(t, err)
 				require.True(t, status.Hosts.Hosts[0].Idle)

@@ -31,10 +31,11 @@ func TestUnavailableIsCalledOnlyWhenAHostCouldStart(t *testing.T) {
 		r.Plan = func(_ context.Context, host string) (*lifecycle.Plan, error) {
 			starts = append(starts, time.Now())
 			work := func(context.Context) error { time.Sleep(time.Hour); return nil }
-			steps := []lifecycle.Step{{ID: "work", Effect: lifecycle.Idempotent, Timeout: 2 * time.Hour, Do: work}}
-			return &lifecycle.Plan{Kind: "test", Target: host, Steps: steps}, nil
+			return oneStepPlan(host, work), nil
 		}
+
 		require.NoError(t, r.Run(t.Context()))
+
 		require.Len(t, starts, 3)
 		require.Equal(t, starts, calls)
 	})

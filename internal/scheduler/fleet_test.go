@@ -17,32 +17,37 @@ import (
 	"github.com/ncnkit/lifecycle/internal/clock"
 	"github.com/ncnkit/lifecycle/internal/scheduler"
 	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
 // testFleet is a set of simulated hosts. A host's plan has three steps that take time, of which the
 // second is one-shot, and a Finally step.
 type testFleet struct {
 	takes func(host string) time.Duration // all steps together; nil means 30 minutes
-	fail  map[string]error                // by host: what its second step ends with
+	fail  map[string]error                // by host: the error of its second step
 
 	mu      sync.Mutex
-	at      map[string]bool // hosts that are being worked on
-	peak    int
+	active  map[string]bool // hosts that are being worked on
+	peak    int             // the most hosts that were worked on at once
 	started map[string]time.Time
-	wiped   map[string]int // how often the second step happened
-	tidied  map[string]int // how often the Finally step did
-	out     []lifecycle.Disruption
+	wiped   map[string]int         // how often the second step happened
+	tidied  map[string]int         // how often the Finally step did
+	out     []lifecycle.Disruption // what Unavailable returns, with outErr
 	outErr  error
 	events  []lifecycle.Event
 }
 
 func newTestFleet() *testFleet {
 	return &testFleet{
-		fail: map[string]error{}, at: map[string]bool{}, started: map[string]time.Time{}, wiped: map[string]int{},
-		tidied: map[string]int{},
+		fail:    map[string]error{},
+		active:  map[string]bool{},
+		started: map[string]time.Time{},
+		wiped:   map[string]int{},
+		tidied:  map[string]int{},
 	}
 }
 
+// hostNames returns w001, w002 and so on.
 func hostNames(n int) []string {
 	out := make([]string, n)
 	for i := range out {
@@ -64,14 +69,14 @@ func (f *testFleet) markWorkStarted(host string) {
 	if _, ok := f.started[host]; !ok {
 		f.started[host] = time.Now()
 	}
-	f.at[host] = true
-	f.peak = max(f.peak, len(f.at))
+	f.active[host] = true
+	f.peak = max(f.peak, len(f.active))
 }
 
 func (f *testFleet) markWorkEnded(host string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	delete(f.at, host)
+	delete(f.active, host)
 }
 
 func (f *testFleet) newPlan(host string) *lifecycle.Plan {
@@ -81,6 +86,7 @@ func (f *testFleet) newPlan(host string) *lifecycle.Plan {
 		defer f.markWorkEnded(host)
 		return clock.Sleep(ctx, third)
 	}
+
 	args, _ := json.Marshal(host)
 	return &lifecycle.Plan{
 		ID: "x", Kind: "toy", Target: host, Args: args,
@@ -125,6 +131,7 @@ func (f *testFleet) restorePlan(_ context.Context, _ string, args, _ json.RawMes
 	return f.newPlan(host), nil
 }
 
+// newRollout returns a rollout with the ID "r1".
 func (f *testFleet) newRollout(p rollout.Policy, hosts []string) *scheduler.Rollout {
 	return &scheduler.Rollout{ID: "r1", Rollout: rollout.Rollout{
 		Policy: p, Hosts: hosts, Planner: f.restorePlan,
@@ -137,6 +144,7 @@ func (f *testFleet) newRollout(p rollout.Policy, hosts []string) *scheduler.Roll
 	}}
 }
 
+// markUnavailable replaces the list of unavailable hosts.
 func (f *testFleet) markUnavailable(by, why string, hosts ...string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -150,7 +158,7 @@ func (f *testFleet) markUnavailable(by, why string, hosts ...string) {
 func (f *testFleet) runningHosts() []string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return slices.Sorted(maps.Keys(f.at))
+	return slices.Sorted(maps.Keys(f.active))
 }
 
 // countStartedHosts returns the number of hosts that have been worked on.
@@ -166,23 +174,36 @@ func (f *testFleet) recordEvent(e lifecycle.Event) {
 	f.events = append(f.events, e)
 }
 
-// hasEventText reports whether an event contains the text.
-func (f *testFleet) hasEventText(text string) bool {
+// requireEvent fails the test unless an event so far contains the text.
+func (f *testFleet) requireEvent(t *testing.T, text string) {
+	t.Helper()
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
+	var details []string
 	for _, e := range f.events {
-		if strings.Contains(e.Detail, text) {
-			return true
-		}
+		details = append(details, e.Detail)
 	}
-	return false
+	require.Contains(t, strings.Join(details, "\n"), text)
+}
+
+// runRollout runs the rollout to its end, and records its events.
+func (f *testFleet) runRollout(t *testing.T, r *scheduler.Rollout, opts ...lifecycle.Option) error {
+	return r.Run(t.Context(), append(opts, lifecycle.WithObserver(f.recordEvent))...)
+}
+
+// stopAfter returns an option that stops a rollout after d, and leaves it open.
+func stopAfter(d time.Duration) lifecycle.Option {
+	stop := make(chan struct{})
+	time.AfterFunc(d, func() { close(stop) })
+	return lifecycle.WithStop(stop)
 }
 
 // startRollout runs the rollout in a new goroutine. The returned function waits for the end.
 func (f *testFleet) startRollout(t *testing.T, r *scheduler.Rollout, opts ...lifecycle.Option) func() error {
 	t.Helper()
 	ended := make(chan error, 1)
-	go func() { ended <- r.Run(t.Context(), append(opts, lifecycle.WithObserver(f.recordEvent))...) }()
+	go func() { ended <- f.runRollout(t, r, opts...) }()
 	return func() error { return <-ended }
 }
 
@@ -191,4 +212,38 @@ func (f *testFleet) assertEachHostRanOnce(t *testing.T, hosts []string) {
 	for _, h := range hosts {
 		require.Equal(t, 1, f.wiped[h], "%s was wiped %d times", h, f.wiped[h])
 	}
+}
+
+// faultyJournal is a journal with optional hooks that inject errors.
+type faultyJournal struct {
+	*journal.Memory
+	acquire func(target string) error
+	records func(run string) error // for reads of records and of requests
+}
+
+func (j *faultyJournal) Records(ctx context.Context, run string) ([]journal.Record, error) {
+	if j.records != nil {
+		if err := j.records(run); err != nil {
+			return nil, err
+		}
+	}
+	return j.Memory.Records(ctx, run)
+}
+
+func (j *faultyJournal) Signals(ctx context.Context, run string) ([]journal.Request, error) {
+	if j.records != nil {
+		if err := j.records(run); err != nil {
+			return nil, err
+		}
+	}
+	return j.Memory.Signals(ctx, run)
+}
+
+func (j *faultyJournal) Acquire(ctx context.Context, target, run, owner string) (journal.Lease, error) {
+	if j.acquire != nil {
+		if err := j.acquire(target); err != nil {
+			return journal.Lease{}, err
+		}
+	}
+	return j.Memory.Acquire(ctx, target, run, owner)
 }

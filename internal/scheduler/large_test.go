@@ -30,7 +30,7 @@ type fakeMachines struct {
 	mu      sync.Mutex
 	begun   map[string]time.Time // by host and step
 	redone  int
-	at      map[string]bool
+	active  map[string]bool
 	peak    int
 	perStep func(host string) time.Duration
 }
@@ -64,12 +64,14 @@ func (m *fakeMachines) runStep(ctx context.Context, host, id string) error {
 	} else if time.Since(begun) >= m.perStep(host) {
 		m.redone++
 	}
-	m.at[host] = true
-	m.peak = max(m.peak, len(m.at))
+	m.active[host] = true
+	m.peak = max(m.peak, len(m.active))
 	m.mu.Unlock()
+
 	err := clock.Sleep(ctx, time.Until(begun.Add(m.perStep(host))))
+
 	m.mu.Lock()
-	delete(m.at, host)
+	delete(m.active, host)
 	m.mu.Unlock()
 	return err
 }
@@ -150,16 +152,19 @@ func TestRolloutLarge(t *testing.T) {
 		work += takes(h)
 		longest = max(longest, takes(h))
 	}
+
 	var spent, calls atomic.Int64
 	runtime.GC()
-	peakHeap, began := watchHeap(), realTime()
+	peakHeap := watchHeap()
+	began := realTime()
 	var makespan, preview, previewTook time.Duration
+
 	synctest.Test(t, func(t *testing.T) {
 		m := &fakeMachines{
-			begun: map[string]time.Time{}, at: map[string]bool{},
+			begun: map[string]time.Time{}, active: map[string]bool{},
 			perStep: func(h string) time.Duration { return takes(h) / 3 },
 		}
-		rollout := func() *scheduler.Rollout {
+		newRollout := func() *scheduler.Rollout {
 			return &scheduler.Rollout{ID: "large", Rollout: rollout.Rollout{
 				Policy: rollout.Policy{MaxConcurrent: width}, Hosts: hosts,
 				Plan: func(_ context.Context, host string) (*lifecycle.Plan, error) { return m.newPlan(host), nil },
@@ -170,33 +175,38 @@ func TestRolloutLarge(t *testing.T) {
 				},
 			}}
 		}
+
 		previewTook = realTime()
-		timeline, err := rollout().Timeline(takes, time.Now())
+		timeline, err := newRollout().Timeline(takes, time.Now())
 		previewTook = realTime() - previewTook
 		require.NoError(t, err)
 		preview = time.Until(timeline.End)
 
-		j, start := journal.NewMemory(), time.Now()
+		j := journal.NewMemory()
+		start := time.Now()
 		killed := 0
 		for range kills {
 			ctx, die := context.WithCancel(t.Context())
 			c := j.Process("controller")
 			timer := time.AfterFunc(preview/(kills+2), func() { c.Kill(); die() })
-			if rollout().Run(ctx, engine.WithJournal(timedJournal{c, &spent, &calls})) != nil {
+			if newRollout().Run(ctx, engine.WithJournal(timedJournal{c, &spent, &calls})) != nil {
 				killed++
 			}
 			timer.Stop()
 			die()
 		}
 		require.Equal(t, kills, killed)
-		require.NoError(t, rollout().Run(t.Context(),
+		require.NoError(t, newRollout().Run(t.Context(),
 			engine.WithJournal(timedJournal{j.Process("last"), &spent, &calls})))
 		makespan = time.Since(start)
+
 		require.Equal(t, width, m.peak)
-		require.Zero(t, m.redone, "effects that were had twice")
+		require.Zero(t, m.redone, "steps that ran again after they had finished")
 		require.Len(t, m.begun, 3*len(hosts))
 	})
-	peak, took := peakHeap(), realTime()-began
+
+	peak := peakHeap()
+	took := realTime() - began
 	t.Logf("makespan %v (work/width %v, longest %v), preview %v (computed in %v), real time %v, journal %v in %d "+
 		"calls (%.2f%% of the run), peak heap %d MiB",
 		makespan, work/width, longest, preview, previewTook, took, time.Duration(spent.Load()), calls.Load(),

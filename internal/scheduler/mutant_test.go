@@ -9,7 +9,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/internal/test/mutant"
 	"github.com/ncnkit/lifecycle/job/rollout"
@@ -22,10 +21,12 @@ func TestMutantsOfDecide(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			mutant.Set(name)
 			defer mutant.Set("")
+
 			for seed := uint64(1); seed <= 5000; seed++ {
-				w := newRolloutModel(seed, 1)
-				if w.run(); w.problem != "" {
-					t.Logf("seed %d: %s", seed, w.problem)
+				m := newRolloutModel(seed, 1)
+				m.run()
+				if m.problem != "" {
+					t.Logf("seed %d: %s", seed, m.problem)
 					return
 				}
 			}
@@ -36,17 +37,27 @@ func TestMutantsOfDecide(t *testing.T) {
 
 // A resumed rollout keeps the MaxConcurrent of its policy.
 func TestMutantResumeLosesWidth(t *testing.T) {
-	for name, want := range map[string]int{"": 2, "resume-loses-width": 6} {
-		mutant.Set(name)
-		defer mutant.Set("")
-		synctest.Test(t, func(t *testing.T) {
-			f, j := newTestFleet(), journal.NewMemory()
-			stop := make(chan struct{})
-			time.AfterFunc(15*time.Minute, func() { close(stop) })
-			r := f.newRollout(rollout.Policy{MaxConcurrent: 2}, hostNames(6))
-			require.Error(t, r.Run(t.Context(), engine.WithJournal(j), lifecycle.WithStop(stop)))
-			require.NoError(t, r.Run(t.Context(), engine.WithJournal(j)))
-			require.Equal(t, want, f.peak, name)
+	tests := map[string]struct {
+		bug      string
+		wantPeak int
+	}{
+		"without the bug": {wantPeak: 2},
+		"with the bug":    {bug: "resume-loses-width", wantPeak: 6},
+	}
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			mutant.Set(tt.bug)
+			defer mutant.Set("")
+			synctest.Test(t, func(t *testing.T) {
+				fleet := newTestFleet()
+				j := journal.NewMemory()
+				r := fleet.newRollout(rollout.Policy{MaxConcurrent: 2}, hostNames(6))
+				require.Error(t, r.Run(t.Context(), engine.WithJournal(j), stopAfter(15*time.Minute)))
+
+				require.NoError(t, r.Run(t.Context(), engine.WithJournal(j)))
+
+				require.Equal(t, tt.wantPeak, fleet.peak)
+			})
 		})
 	}
 }

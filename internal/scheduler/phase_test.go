@@ -24,68 +24,85 @@ func withJobPhases(hosts []string) []string {
 
 func TestJobPhasesEncloseTheHosts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f, began := newTestFleet(), time.Now()
-		f.fail["w003"] = errors.New("no DHCP")
+		fleet := newTestFleet()
+		began := time.Now()
+		fleet.fail["w003"] = errors.New("no DHCP")
 		policy := rollout.Policy{MaxConcurrent: 5, Canary: 1, Budget: unlimitedFailures}
-		require.NoError(t, f.startRollout(t, f.newRollout(policy, withJobPhases(hostNames(3))))())
-		for host, minutes := range map[string]float64{
-			rollout.BeforeJob: 0, "w001": 30, "w002": 60, "w003": 60, rollout.AfterJob: 90,
-		} {
-			require.InDelta(t, minutes, f.started[host].Sub(began).Minutes(), 0.5, host)
+
+		require.NoError(t, fleet.runRollout(t, fleet.newRollout(policy, withJobPhases(hostNames(3)))))
+
+		wantStarts := map[string]float64{rollout.BeforeJob: 0, "w001": 30, "w002": 60, "w003": 60, rollout.AfterJob: 90}
+		for host, minutes := range wantStarts {
+			require.InDelta(t, minutes, fleet.started[host].Sub(began).Minutes(), 0.5, host)
 		}
 	})
 }
 
 func TestFailedJobPhaseHaltsDespiteTheBudget(t *testing.T) {
 	for phase, started := range map[string]int{rollout.BeforeJob: 1, rollout.AfterJob: 4} {
-		synctest.Test(t, func(t *testing.T) {
-			f, j := newTestFleet(), journal.NewMemory()
-			f.fail[phase] = lifecycle.Denied.Errorf("no ticket")
-			r := f.newRollout(rollout.Policy{MaxConcurrent: 2, Budget: unlimitedFailures}, withJobPhases(hostNames(2)))
-			err := f.startRollout(t, r, engine.WithJournal(j))()
-			require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(err), phase)
-			require.ErrorIs(t, err, lifecycle.Denied)
-			require.Equal(t, started, f.countStartedHosts(), phase)
+		t.Run(phase, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				fleet := newTestFleet()
+				j := journal.NewMemory()
+				fleet.fail[phase] = lifecycle.Denied.Errorf("no ticket")
+				policy := rollout.Policy{MaxConcurrent: 2, Budget: unlimitedFailures}
+				r := fleet.newRollout(policy, withJobPhases(hostNames(2)))
 
-			ask := scheduler.Control{Rollout: r.ID, Journal: j}
-			require.ErrorIs(t, ask.Skip(t.Context(), phase, "not today"), lifecycle.Precondition)
+				err := fleet.runRollout(t, r, engine.WithJournal(j))
+
+				require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(err), phase)
+				require.ErrorIs(t, err, lifecycle.Denied)
+				require.Equal(t, started, fleet.countStartedHosts(), phase)
+
+				control := scheduler.Control{Rollout: r.ID, Journal: j}
+				require.ErrorIs(t, control.Skip(t.Context(), phase, "not today"), lifecycle.Precondition)
+			})
 		})
 	}
 }
 
 func TestAfterJobWaitsForAHeldHostAndCannotBeSkipped(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f, j, ctx := newTestFleet(), journal.NewMemory(), t.Context()
-		ask := scheduler.Control{Rollout: "r1", Journal: j.Process("other")}
-		ended := f.startRollout(
-			t,
-			f.newRollout(rollout.Policy{}, withJobPhases(hostNames(2))),
-			engine.WithJournal(j),
-		)
+		fleet := newTestFleet()
+		j := journal.NewMemory()
+		ctx := t.Context()
+		control := scheduler.Control{Rollout: "r1", Journal: j.Process("other")}
+		r := fleet.newRollout(rollout.Policy{}, withJobPhases(hostNames(2)))
+		wait := fleet.startRollout(t, r, engine.WithJournal(j))
 		synctest.Wait()
-		require.NoError(t, ask.Hold(ctx, "w002", "DIMM"))
-		require.ErrorIs(t, ask.Skip(ctx, rollout.AfterJob, "in a hurry"), lifecycle.Precondition)
+
+		require.NoError(t, control.Hold(ctx, "w002", "DIMM"))
+		require.ErrorIs(t, control.Skip(ctx, rollout.AfterJob, "in a hurry"), lifecycle.Precondition)
 		time.Sleep(3 * time.Hour)
-		require.Equal(t, 2, f.countStartedHosts())
-		require.NoError(t, ask.Skip(ctx, "w002", "DIMM"))
-		require.NoError(t, ended())
-		require.Equal(t, 1, f.wiped[rollout.AfterJob])
+		require.Equal(t, 2, fleet.countStartedHosts())
+
+		require.NoError(t, control.Skip(ctx, "w002", "DIMM"))
+		require.NoError(t, wait())
+		require.Equal(t, 1, fleet.wiped[rollout.AfterJob])
 	})
 }
 
 func TestHaltedRolloutLeavesAfterJobOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newTestFleet()
-		f.fail["w002"] = errors.New("no DHCP")
-		err := f.startRollout(t, f.newRollout(rollout.Policy{}, withJobPhases(hostNames(2))))()
+		fleet := newTestFleet()
+		fleet.fail["w002"] = errors.New("no DHCP")
+
+		err := fleet.runRollout(t, fleet.newRollout(rollout.Policy{}, withJobPhases(hostNames(2))))
+
 		require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(err))
-		require.NotContains(t, f.started, rollout.AfterJob)
+		require.NotContains(t, fleet.started, rollout.AfterJob)
 	})
 }
 
 func TestJobPhaseNamesAreReserved(t *testing.T) {
-	for _, hosts := range [][]string{{"a", rollout.BeforeJob}, {rollout.AfterJob, "a"}} {
-		require.ErrorIs(t, newTestFleet().newRollout(rollout.Policy{}, hosts).Check(), lifecycle.Invalid, "%v", hosts)
+	tests := map[string][]string{
+		"BeforeJob is not first": {"a", rollout.BeforeJob},
+		"AfterJob is not last":   {rollout.AfterJob, "a"},
+	}
+	for name, hosts := range tests {
+		t.Run(name, func(t *testing.T) {
+			require.ErrorIs(t, newTestFleet().newRollout(rollout.Policy{}, hosts).Check(), lifecycle.Invalid)
+		})
 	}
 }
 
@@ -114,8 +131,10 @@ func TestJobPhasesOnlyShiftThePreview(t *testing.T) {
 			require.NoError(t, err, "seed %d", seed)
 			return timeline
 		}
+
 		plain := preview(hosts, start.Add(takes(rollout.BeforeJob)))
 		phased := preview(withJobPhases(hosts), start)
+
 		slots := phased.Hosts
 		require.Len(t, slots, len(hosts)+2, "seed %d", seed)
 		first, last := slots[0], slots[len(slots)-1]
@@ -130,40 +149,49 @@ func TestJobPhasesOnlyShiftThePreview(t *testing.T) {
 
 func TestFatalFailureHaltsDespiteTheBudget(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newTestFleet()
-		f.fail["w001"] = errors.New("no DHCP")
-		f.fail["w002"] = errors.New("the OSDs are down")
-		r := f.newRollout(rollout.Policy{Budget: unlimitedFailures}, hostNames(3))
+		fleet := newTestFleet()
+		fleet.fail["w001"] = errors.New("no DHCP")
+		fleet.fail["w002"] = errors.New("the OSDs are down")
+		r := fleet.newRollout(rollout.Policy{Budget: unlimitedFailures}, hostNames(3))
 		r.IsFatal = func(failed journal.Status) bool { return failed.Target == "w002" }
-		err := f.startRollout(t, r, engine.WithJournal(journal.NewMemory()))()
+
+		err := fleet.runRollout(t, r, engine.WithJournal(journal.NewMemory()))
+
 		require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(err))
-		require.Equal(t, 2, f.countStartedHosts())
+		require.Equal(t, 2, fleet.countStartedHosts())
 		var end *rollout.EndError
 		require.ErrorAs(t, err, &end)
 		require.Len(t, end.Hosts, 2)
-		require.ErrorIs(t, end.Hosts[1], f.fail["w002"])
+		require.ErrorIs(t, end.Hosts[1], fleet.fail["w002"])
 	})
 }
 
 func TestHostLeftBehindFailsTheRollout(t *testing.T) {
-	for want, problem := range map[lifecycle.State]error{
+	tests := map[lifecycle.State]error{
 		lifecycle.StateDone: nil, lifecycle.StateFailed: errors.New("it is cordoned"),
-	} {
-		synctest.Test(t, func(t *testing.T) {
-			f, j := newTestFleet(), journal.NewMemory()
-			f.fail["w001"] = errors.New("no DHCP")
-			r := f.newRollout(rollout.Policy{Budget: unlimitedFailures}, hostNames(3))
-			asked := map[string][]string{}
-			r.CheckLeftBehind = func(_ context.Context, host string, runs []string) error {
-				asked[host] = runs
-				return problem
-			}
-			ended := f.startRollout(t, r, engine.WithJournal(j))
-			synctest.Wait()
-			require.NoError(t, scheduler.Control{Rollout: r.ID, Journal: j}.Skip(t.Context(), "w003", "never started"))
-			require.Equal(t, want, lifecycle.StateOf(ended()))
-			require.Equal(t, map[string][]string{"w001": {"r1-w001"}}, asked)
-			require.Equal(t, 1, f.wiped["w002"], "the other hosts continue")
+	}
+	for want, problem := range tests {
+		t.Run(string(want), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				fleet := newTestFleet()
+				j := journal.NewMemory()
+				fleet.fail["w001"] = errors.New("no DHCP")
+				r := fleet.newRollout(rollout.Policy{Budget: unlimitedFailures}, hostNames(3))
+				asked := map[string][]string{}
+				r.CheckLeftBehind = func(_ context.Context, host string, runs []string) error {
+					asked[host] = runs
+					return problem
+				}
+
+				wait := fleet.startRollout(t, r, engine.WithJournal(j))
+				synctest.Wait()
+				control := scheduler.Control{Rollout: r.ID, Journal: j}
+				require.NoError(t, control.Skip(t.Context(), "w003", "never started"))
+
+				require.Equal(t, want, lifecycle.StateOf(wait()))
+				require.Equal(t, map[string][]string{"w001": {"r1-w001"}}, asked)
+				require.Equal(t, 1, fleet.wiped["w002"], "the other hosts continue")
+			})
 		})
 	}
 }

@@ -19,9 +19,9 @@ import (
 )
 
 func TestIntOrPercent(t *testing.T) {
-	for text, want := range map[string]struct {
+	tests := map[string]struct {
 		amount rollout.IntOrPercent
-		of     [4]int // 1, 10, 99, 10000 hosts
+		counts [4]int // of 1, 10, 99 and 10000 hosts
 	}{
 		"":        {rollout.IntOrPercent{}, [4]int{0, 0, 0, 0}},
 		"3":       {rollout.IntOrPercent{Count: 3}, [4]int{3, 3, 3, 3}},
@@ -30,17 +30,24 @@ func TestIntOrPercent(t *testing.T) {
 		"9,100%":  {rollout.IntOrPercent{Count: 9, Percent: 100}, [4]int{1, 9, 9, 9}},
 		"1%":      {rollout.IntOrPercent{Percent: 1}, [4]int{1, 1, 1, 100}},
 		"500,29%": {rollout.IntOrPercent{Count: 500, Percent: 29}, [4]int{1, 2, 28, 500}},
-	} {
-		got, err := rollout.ParseIntOrPercent(text)
-		require.NoError(t, err, text)
-		require.Equal(t, want.amount, got)
-		require.Equal(t, text, got.String())
-		require.Equal(t, want.of, [4]int{got.HostCount(1), got.HostCount(10), got.HostCount(99), got.HostCount(10000)},
-			text)
 	}
+	for text, want := range tests {
+		t.Run("valid "+text, func(t *testing.T) {
+			got, err := rollout.ParseIntOrPercent(text)
+
+			require.NoError(t, err)
+			require.Equal(t, want.amount, got)
+			require.Equal(t, text, got.String())
+			counts := [4]int{got.HostCount(1), got.HostCount(10), got.HostCount(99), got.HostCount(10000)}
+			require.Equal(t, want.counts, counts)
+		})
+	}
+
 	for _, text := range []string{"x", "-1", "101%", "3,4", "5%,6%", "3;5%", " 3", "3,", "%", "1e3", "99999999999"} {
-		_, err := rollout.ParseIntOrPercent(text)
-		require.ErrorIs(t, err, lifecycle.Invalid, text)
+		t.Run("invalid "+text, func(t *testing.T) {
+			_, err := rollout.ParseIntOrPercent(text)
+			require.ErrorIs(t, err, lifecycle.Invalid)
+		})
 	}
 }
 
@@ -55,6 +62,7 @@ func FuzzParseAmount(f *testing.F) {
 			require.ErrorIs(t, err, lifecycle.Invalid)
 			return
 		}
+
 		again, err := rollout.ParseIntOrPercent(a.String())
 		require.NoError(t, err)
 		require.Equal(t, a, again)
@@ -71,79 +79,113 @@ func TestPolicyJSON(t *testing.T) {
 			{Location: "Europe/Zurich", Days: []time.Weekday{time.Saturday}, Start: "22:00", End: "05:00"},
 		},
 	}
+
 	text, err := json.Marshal(p)
 	require.NoError(t, err)
-	require.JSONEq(t,
-		`{"maxConcurrent":5,"maxUnavailable":"25%","canary":1,"waves":{"size":"2","soak":"1m0s"},
-		"budget":{"total":"3,10%","minTried":5},"windows":[{"location":"Europe/Zurich","days":[6],"start":"22:00","end":"05:00"}]}`, string(text))
+	require.JSONEq(t, `{
+		"maxConcurrent": 5, "maxUnavailable": "25%", "canary": 1,
+		"waves": {"size": "2", "soak": "1m0s"},
+		"budget": {"total": "3,10%", "minTried": 5},
+		"windows": [{"location": "Europe/Zurich", "days": [6], "start": "22:00", "end": "05:00"}]
+	}`, string(text))
+
 	var again rollout.Policy
 	require.NoError(t, json.Unmarshal(text, &again))
 	require.Empty(t, cmp.Diff(p, again))
+
 	text, err = json.Marshal(rollout.Policy{})
 	require.NoError(t, err)
 	require.Equal(t, "{}", string(text))
 }
 
 func TestWindow(t *testing.T) {
+	const open, closed = true, false
 	night := rollout.Window{Location: "Europe/Zurich", Start: "22:00", End: "05:00"}
 	in := func(start, end string, days ...time.Weekday) rollout.Window {
 		return rollout.Window{Location: "Europe/Zurich", Start: start, End: end, Days: days}
 	}
-	for name, c := range map[string]struct {
+	tests := map[string]struct {
 		window rollout.Window
 		at     string
 		open   bool
 		until  string
 	}{
-		"before it opens": {night, "2026-11-20T20:59:59Z", false, "2026-11-20T21:00:00Z"},
-		"as it opens":     {night, "2026-11-20T21:00:00Z", true, "2026-11-21T04:00:00Z"},
-		"after midnight":  {night, "2026-11-21T03:59:59Z", true, "2026-11-21T04:00:00Z"},
-		"at its end":      {night, "2026-11-21T04:00:00Z", false, "2026-11-21T21:00:00Z"},
+		"before it opens": {night, "2026-11-20T20:59:59Z", closed, "2026-11-20T21:00:00Z"},
+		"as it opens":     {night, "2026-11-20T21:00:00Z", open, "2026-11-21T04:00:00Z"},
+		"after midnight":  {night, "2026-11-21T03:59:59Z", open, "2026-11-21T04:00:00Z"},
+		"at its end":      {night, "2026-11-21T04:00:00Z", closed, "2026-11-21T21:00:00Z"},
 		"the day on which it opens": {
-			in("22:00", "05:00", time.Friday), "2026-11-21T01:00:00Z", true, "2026-11-21T04:00:00Z",
+			in("22:00", "05:00", time.Friday), "2026-11-21T01:00:00Z", open, "2026-11-21T04:00:00Z",
 		},
 		"not that on which it ends": {
-			in("22:00", "05:00", time.Saturday), "2026-11-21T01:00:00Z", false, "2026-11-21T21:00:00Z",
+			in("22:00", "05:00", time.Saturday), "2026-11-21T01:00:00Z", closed, "2026-11-21T21:00:00Z",
 		},
 		"next week": {
-			in("22:00", "05:00", time.Friday), "2026-11-21T04:00:00Z", false, "2026-11-27T21:00:00Z",
+			in("22:00", "05:00", time.Friday), "2026-11-21T04:00:00Z", closed, "2026-11-27T21:00:00Z",
 		},
 		"a whole day": {
-			in("00:00", "00:00", time.Saturday), "2026-11-20T23:00:00Z", true, "2026-11-21T23:00:00Z",
+			in("00:00", "00:00", time.Saturday), "2026-11-20T23:00:00Z", open, "2026-11-21T23:00:00Z",
 		},
-		"spring: an hour less":           {night, "2026-03-28T21:00:00Z", true, "2026-03-29T03:00:00Z"},
-		"spring: opens when skipped":     {in("02:30", "04:00"), "2026-03-29T00:59:59Z", false, "2026-03-29T01:00:00Z"},
-		"spring: open behind the skip":   {in("02:30", "04:00"), "2026-03-29T01:00:00Z", true, "2026-03-29T02:00:00Z"},
-		"spring: closes when skipped":    {in("01:00", "02:30"), "2026-03-29T00:30:00Z", true, "2026-03-29T01:00:00Z"},
-		"spring: skipped altogether":     {in("02:10", "02:50"), "2026-03-29T00:30:00Z", false, "2026-03-30T00:10:00Z"},
-		"autumn: an hour more":           {night, "2026-10-24T20:00:00Z", true, "2026-10-25T04:00:00Z"},
-		"autumn: closes the first time":  {in("22:00", "02:30"), "2026-10-25T00:30:00Z", false, "2026-10-25T21:00:00Z"},
-		"autumn: and not again":          {in("22:00", "02:30"), "2026-10-25T01:15:00Z", false, "2026-10-25T21:00:00Z"},
-		"autumn: opens the first time":   {in("02:30", "04:00"), "2026-10-25T00:30:00Z", true, "2026-10-25T03:00:00Z"},
-		"autumn: open the second time":   {in("02:30", "04:00"), "2026-10-25T01:15:00Z", true, "2026-10-25T03:00:00Z"},
-		"autumn: within the double hour": {in("02:15", "02:45"), "2026-10-25T00:20:00Z", true, "2026-10-25T00:45:00Z"},
+		"spring: an hour less": {night, "2026-03-28T21:00:00Z", open, "2026-03-29T03:00:00Z"},
+		"spring: opens when skipped": {
+			in("02:30", "04:00"),
+			"2026-03-29T00:59:59Z",
+			closed,
+			"2026-03-29T01:00:00Z",
+		},
+		"spring: open behind the skip": {in("02:30", "04:00"), "2026-03-29T01:00:00Z", open, "2026-03-29T02:00:00Z"},
+		"spring: closes when skipped":  {in("01:00", "02:30"), "2026-03-29T00:30:00Z", open, "2026-03-29T01:00:00Z"},
+		"spring: skipped altogether": {
+			in("02:10", "02:50"),
+			"2026-03-29T00:30:00Z",
+			closed,
+			"2026-03-30T00:10:00Z",
+		},
+		"autumn: an hour more": {night, "2026-10-24T20:00:00Z", open, "2026-10-25T04:00:00Z"},
+		"autumn: closes the first time": {
+			in("22:00", "02:30"),
+			"2026-10-25T00:30:00Z",
+			closed,
+			"2026-10-25T21:00:00Z",
+		},
+		"autumn: and not again": {
+			in("22:00", "02:30"),
+			"2026-10-25T01:15:00Z",
+			closed,
+			"2026-10-25T21:00:00Z",
+		},
+		"autumn: opens the first time":   {in("02:30", "04:00"), "2026-10-25T00:30:00Z", open, "2026-10-25T03:00:00Z"},
+		"autumn: open the second time":   {in("02:30", "04:00"), "2026-10-25T01:15:00Z", open, "2026-10-25T03:00:00Z"},
+		"autumn: within the double hour": {in("02:15", "02:45"), "2026-10-25T00:20:00Z", open, "2026-10-25T00:45:00Z"},
 		"UTC": {
-			rollout.Window{Start: "12:00", End: "13:00"}, "2026-10-25T12:59:00Z", true, "2026-10-25T13:00:00Z",
+			rollout.Window{Start: "12:00", End: "13:00"}, "2026-10-25T12:59:00Z", open, "2026-10-25T13:00:00Z",
 		},
-	} {
-		open, until, err := scheduler.WindowAt(mustParseTime(c.at), c.window)
-		require.NoError(t, err)
-		require.Equal(t, c.open, open, name)
-		require.Equal(t, c.until, until.UTC().Format(time.RFC3339), name)
+	}
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			isOpen, until, err := scheduler.WindowAt(mustParseTime(tt.at), tt.window)
+
+			require.NoError(t, err)
+			require.Equal(t, tt.open, isOpen)
+			require.Equal(t, tt.until, until.UTC().Format(time.RFC3339))
+		})
 	}
 }
 
 // Windows work in zones without summer time, and in the far past.
 func TestWindowInOtherZonesAndYears(t *testing.T) {
 	for _, zone := range []string{"Asia/Kolkata", "Pacific/Apia", "America/Sao_Paulo", "Antarctica/Troll", "UTC"} {
-		for _, year := range []int{1, 1900, 2011, 2026, 2100} {
-			for at := time.Date(year, 12, 28, 0, 0, 0, 0, time.UTC); at.Day() != 4; at = at.Add(97 * time.Minute) {
-				_, until, err := scheduler.WindowAt(at, rollout.Window{Location: zone, Start: "23:30", End: "00:30"})
-				require.NoError(t, err)
-				require.True(t, until.After(at), "%s %s: %s", zone, at, until)
-				require.Less(t, until.Sub(at), 72*time.Hour)
+		t.Run(zone, func(t *testing.T) {
+			window := rollout.Window{Location: zone, Start: "23:30", End: "00:30"}
+			for _, year := range []int{1, 1900, 2011, 2026, 2100} {
+				for at := time.Date(year, 12, 28, 0, 0, 0, 0, time.UTC); at.Day() != 4; at = at.Add(97 * time.Minute) {
+					_, until, err := scheduler.WindowAt(at, window)
+					require.NoError(t, err)
+					require.True(t, until.After(at), "%s %s: %s", zone, at, until)
+					require.Less(t, until.Sub(at), 72*time.Hour)
+				}
 			}
-		}
+		})
 	}
 }
 
@@ -152,7 +194,7 @@ func TestPreviewMatchesRun(t *testing.T) {
 	minutes := func(host string) time.Duration {
 		return time.Duration(20+(int(host[3]-'0')*7+int(host[2]-'0')*3)%25) * time.Minute
 	}
-	for name, p := range map[string]rollout.Policy{
+	tests := map[string]rollout.Policy{
 		"width": {MaxConcurrent: 7},
 		"limit": {MaxConcurrent: 7, MaxUnavailable: rollout.IntOrPercent{Percent: 10}},
 		"waves": {
@@ -164,26 +206,30 @@ func TestPreviewMatchesRun(t *testing.T) {
 		"windows": {
 			MaxConcurrent: 3, Windows: []rollout.Window{{Location: "Europe/Zurich", Start: "22:00", End: "01:00"}},
 		},
-	} {
+	}
+	for name, p := range tests {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				f := newTestFleet()
-				f.takes = minutes
-				r := f.newRollout(p, hostNames(60))
+				fleet := newTestFleet()
+				fleet.takes = minutes
+				r := fleet.newRollout(p, hostNames(60))
 				r.Group = func(host string) string { return host[2:3] }
-				f.out = []lifecycle.Disruption{{Host: "w050", Reason: "NotReady"}, {Host: "elsewhere", By: "ops"}}
+				fleet.out = []lifecycle.Disruption{{Host: "w050", Reason: "NotReady"}, {Host: "elsewhere", By: "ops"}}
+
 				start := time.Now()
-				timeline, err := r.Timeline(minutes, start, f.out...)
+				timeline, err := r.Timeline(minutes, start, fleet.out...)
 				require.NoError(t, err)
-				schedule, err := r.Preview(f.out...)
+				schedule, err := r.Preview(fleet.out...)
 				require.NoError(t, err)
 				require.Empty(t, schedule.NotStarted)
-				require.NoError(t, f.startRollout(t, r)())
+
+				require.NoError(t, fleet.runRollout(t, r))
+
 				for host, at := range timeline.Starts {
 					if p.MaxPerGroup > 0 {
-						break // when two end at once, who is seen first decides which group continues
+						break // if two hosts end at once, the order of their results decides which group continues
 					}
-					require.Equal(t, at.Format(time.DateTime), f.started[host].Format(time.DateTime), host)
+					require.Equal(t, at.Format(time.DateTime), fleet.started[host].Format(time.DateTime), host)
 				}
 				require.Len(t, schedule.Hosts, 60)
 				require.InEpsilon(t, time.Since(start), timeline.End.Sub(start), 0.02)
@@ -198,8 +244,10 @@ func TestPreviewMatchesRun(t *testing.T) {
 func TestPreviewOfImpossibleRollout(t *testing.T) {
 	r := newTestFleet().newRollout(rollout.Policy{MaxConcurrent: 3, MaxUnavailable: rollout.IntOrPercent{Count: 4}},
 		hostNames(6))
+
 	schedule, err := r.Preview(lifecycle.Disruption{Host: "w002", By: "ops", Reason: "cordoned"},
 		lifecycle.Disruption{Host: "far"})
+
 	require.NoError(t, err)
 	require.Empty(t, schedule.NotStarted)
 	require.Equal(t, map[string]string{"w002": "cordoned by ops"}, schedule.Deferred)
@@ -209,47 +257,59 @@ func TestPreviewOfImpossibleRollout(t *testing.T) {
 }
 
 func TestPreviewDefersOnlyHostsThatCannotStartInTime(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		window := func(start, end string) []rollout.Window {
-			return []rollout.Window{{Location: "UTC", Start: start, End: end}}
-		}
-		soak := rollout.Waves{Size: rollout.IntOrPercent{Count: 2}, Soak: lifecycle.Duration(90 * time.Minute)}
-		for name, c := range map[string]struct {
-			policy   rollout.Policy
-			deferred int
-		}{
-			"no delay":     {rollout.Policy{}, 0},
-			"short window": {rollout.Policy{Windows: window("01:00", "01:05")}, 0},
-			"late window":  {rollout.Policy{Windows: window("03:00", "04:00")}, 6},
-			"long soak":    {rollout.Policy{Waves: soak}, 2},
-		} {
-			c.policy.NotAfter = time.Now().Add(2 * time.Hour) // synctest starts at midnight UTC
-			schedule, err := newTestFleet().newRollout(c.policy, hostNames(6)).Preview()
-			require.NoError(t, err, name)
-			require.Len(t, schedule.Deferred, c.deferred, name)
-			require.Len(t, schedule.Hosts, 6-c.deferred, name)
-		}
-	})
+	window := func(start, end string) []rollout.Window {
+		return []rollout.Window{{Location: "UTC", Start: start, End: end}}
+	}
+	soak := rollout.Waves{Size: rollout.IntOrPercent{Count: 2}, Soak: lifecycle.Duration(90 * time.Minute)}
+	tests := map[string]struct {
+		policy   rollout.Policy
+		deferred int
+	}{
+		"no delay":     {},
+		"short window": {policy: rollout.Policy{Windows: window("01:00", "01:05")}},
+		"late window":  {policy: rollout.Policy{Windows: window("03:00", "04:00")}, deferred: 6},
+		"long soak":    {policy: rollout.Policy{Waves: soak}, deferred: 2},
+	}
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				tt.policy.NotAfter = time.Now().Add(2 * time.Hour) // synctest starts at midnight UTC
+
+				schedule, err := newTestFleet().newRollout(tt.policy, hostNames(6)).Preview()
+
+				require.NoError(t, err)
+				require.Len(t, schedule.Deferred, tt.deferred)
+				require.Len(t, schedule.Hosts, 6-tt.deferred)
+			})
+		})
+	}
 }
 
 func TestPreviewOfBlockedRolloutNamesOnlyTheBlocker(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		far := lifecycle.Disruption{Host: "far"}
-		state := scheduler.State{Hosts: []scheduler.HostState{{Host: "a"}}}
-		state.OtherDisruptions = []lifecycle.Disruption{far}
-		blocker := scheduler.Decide(rollout.Policy{}, state, time.Now()).Reasons[0].String()
-		for _, policy := range []rollout.Policy{
-			{}, {NotBefore: time.Now().Add(72 * time.Hour)}, {NotAfter: time.Now().Add(time.Hour)},
-			{Windows: []rollout.Window{{Location: "UTC", Start: "01:00", End: "02:00"}}},
-		} {
-			schedule, err := newTestFleet().newRollout(policy, hostNames(2)).Preview(far)
-			require.NoError(t, err)
-			require.Equal(t, rollout.Schedule{NotStarted: hostNames(2), Reason: blocker, SuggestedLimit: 2}, schedule)
-		}
-	})
+	now := mustParseTime("2000-01-01T00:00:00Z") // when synctest starts
+	far := lifecycle.Disruption{Host: "far"}
+	state := scheduler.State{Hosts: []scheduler.HostState{{Host: "a"}}, OtherDisruptions: []lifecycle.Disruption{far}}
+	blocker := scheduler.Decide(rollout.Policy{}, state, now).Reasons[0].String()
+	want := rollout.Schedule{NotStarted: hostNames(2), Reason: blocker, SuggestedLimit: 2}
+
+	tests := map[string]rollout.Policy{
+		"no time limits": {},
+		"NotBefore":      {NotBefore: now.Add(72 * time.Hour)},
+		"NotAfter":       {NotAfter: now.Add(time.Hour)},
+		"closed window":  {Windows: []rollout.Window{{Location: "UTC", Start: "01:00", End: "02:00"}}},
+	}
+	for name, policy := range tests {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				schedule, err := newTestFleet().newRollout(policy, hostNames(2)).Preview(far)
+
+				require.NoError(t, err)
+				require.Equal(t, want, schedule)
+			})
+		})
+	}
 }
 
-// Decide is a pure function.
 func TestDecideIsPure(t *testing.T) {
 	state := scheduler.State{
 		Hosts: []scheduler.HostState{
@@ -258,7 +318,9 @@ func TestDecideIsPure(t *testing.T) {
 	}
 	now := mustParseTime("2026-11-20T12:00:00Z")
 	p := rollout.Policy{MaxConcurrent: 2, MaxUnavailable: rollout.IntOrPercent{Count: 2}}
+
 	first := scheduler.Decide(p, state, now)
+
 	require.Equal(t, []string{"a"}, first.Start)
 	require.Len(t, first.Reasons, 1)
 	require.Equal(t, "2 unavailable, and the limit is 2: b (out by ops)", first.Reasons[0].String())
@@ -277,9 +339,12 @@ func TestDecideAfterClockWentBack(t *testing.T) {
 	p := rollout.Policy{
 		Waves: rollout.Waves{Size: rollout.IntOrPercent{Count: 1}, Soak: lifecycle.Duration(time.Minute)},
 	}
-	d := scheduler.Decide(p, scheduler.State{LastStarted: 1, Hosts: []scheduler.HostState{
+	state := scheduler.State{LastStarted: 1, Hosts: []scheduler.HostState{
 		{Host: "a", Started: future, Ended: future, Outcome: lifecycle.OutcomeDone}, {Host: "b"},
-	}}, now)
+	}}
+
+	d := scheduler.Decide(p, state, now)
+
 	require.Empty(t, d.Start)
 	require.Equal(t, "soak", d.Reasons[0].Rule)
 	require.Equal(t, now.Add(time.Minute), d.WaitUntil)
@@ -288,38 +353,42 @@ func TestDecideAfterClockWentBack(t *testing.T) {
 // A rollout in a journal directory is continued by another process.
 func TestRolloutInFiles(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f, dir := newTestFleet(), t.TempDir()
-		stop := make(chan struct{})
-		time.AfterFunc(15*time.Minute, func() { close(stop) })
-		j := journal.NewDir(dir)
-		err := f.newRollout(rollout.Policy{MaxConcurrent: 2}, hostNames(4)).Run(t.Context(), engine.WithJournal(j),
-			lifecycle.WithStop(stop))
+		fleet := newTestFleet()
+		dir := t.TempDir()
+		r := fleet.newRollout(rollout.Policy{MaxConcurrent: 2}, hostNames(4))
+		err := r.Run(t.Context(), engine.WithJournal(journal.NewDir(dir)), stopAfter(15*time.Minute))
 		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err))
+
 		other := journal.NewDir(dir)
-		require.NoError(t, scheduler.Control{Rollout: "r1", Journal: other, Actor: "ops"}.Skip(t.Context(), "w004",
-			"it is gone"))
-		require.NoError(t, f.newRollout(rollout.Policy{}, nil).Run(t.Context(), engine.WithJournal(other)))
-		require.Equal(t, 2, f.peak)
-		f.assertEachHostRanOnce(t, hostNames(3))
-		require.Zero(t, f.wiped["w004"])
+		control := scheduler.Control{Rollout: "r1", Journal: other, Actor: "ops"}
+		require.NoError(t, control.Skip(t.Context(), "w004", "it is gone"))
+		require.NoError(t, fleet.newRollout(rollout.Policy{}, nil).Run(t.Context(), engine.WithJournal(other)))
+
+		require.Equal(t, 2, fleet.peak)
+		fleet.assertEachHostRanOnce(t, hostNames(3))
+		require.Zero(t, fleet.wiped["w004"])
 	})
 }
 
 // A rollout refuses a journal with another run of its ID, and a Control refuses a journal that
 // takes no requests.
 func TestRolloutRefusesJournals(t *testing.T) {
-	ctx, f, j := t.Context(), newTestFleet(), journal.NewMemory()
+	ctx := t.Context()
+	fleet := newTestFleet()
+	j := journal.NewMemory()
 	step := lifecycle.Step{ID: "a", Effect: lifecycle.Read, Do: func(context.Context) error { return nil }}
-	require.NoError(t, engine.Run(ctx, &lifecycle.Plan{
-		ID: "r1", Kind: "toy", Target: "x", Steps: []lifecycle.Step{step},
-	}, engine.WithJournal(j)))
-	require.ErrorIs(t, f.newRollout(rollout.Policy{}, hostNames(1)).Run(ctx, engine.WithJournal(j)),
+	notARollout := &lifecycle.Plan{ID: "r1", Kind: "toy", Target: "x", Steps: []lifecycle.Step{step}}
+	require.NoError(t, engine.Run(ctx, notARollout, engine.WithJournal(j)))
+
+	require.ErrorIs(t, fleet.newRollout(rollout.Policy{}, hostNames(1)).Run(ctx, engine.WithJournal(j)),
 		lifecycle.Invalid)
+
 	_, err := scheduler.Load(ctx, j, "r1")
 	require.ErrorIs(t, err, lifecycle.Invalid)
 	_, err = scheduler.Load(ctx, j, "r2")
 	require.ErrorIs(t, err, lifecycle.NotFound)
+
 	require.ErrorIs(t, scheduler.Control{Rollout: "r1"}.Pause(ctx, "x"), lifecycle.Invalid)
-	require.ErrorIs(t, scheduler.Control{Rollout: "r1", Journal: struct{ journal.Journal }{j}}.Pause(ctx, "x"),
-		lifecycle.Invalid)
+	withoutRequests := struct{ journal.Journal }{j}
+	require.ErrorIs(t, scheduler.Control{Rollout: "r1", Journal: withoutRequests}.Pause(ctx, "x"), lifecycle.Invalid)
 }

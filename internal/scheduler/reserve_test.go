@@ -24,21 +24,25 @@ type reserver struct {
 	*testFleet
 	t       *testing.T
 	rollout *scheduler.Rollout
-	ask     scheduler.Control
+	control scheduler.Control
 	respond func(ctx context.Context, host string) (string, error)
 
 	turnsMu sync.Mutex
 	turns   map[string]rollout.Turn
 }
 
-// withReserver also checks that each Reserve has got its Unreserve. The test begins at midnight.
+// withReserver runs test in a synctest bubble, starting at midnight. It then checks that each
+// Reserve was followed by an Unreserve.
 func withReserver(t *testing.T, test func(*testing.T, *reserver)) {
 	synctest.Test(t, func(t *testing.T) {
 		r := &reserver{testFleet: newTestFleet(), t: t, turns: map[string]rollout.Turn{}}
-		r.ask = scheduler.Control{Rollout: "r1", Journal: journal.NewMemory(), Actor: "ops"}
+		r.control = scheduler.Control{Rollout: "r1", Journal: journal.NewMemory(), Actor: "ops"}
 		r.rollout = r.newRollout(rollout.Policy{MaxConcurrent: 2}, hostNames(2))
-		r.rollout.Reserve, r.rollout.Unreserve, r.rollout.PollInterval = r.reserve, r.unreserve, time.Minute
+		r.rollout.Reserve, r.rollout.Unreserve = r.reserve, r.unreserve
+		r.rollout.PollInterval = time.Minute
+
 		test(t, r)
+
 		require.Empty(t, r.turns)
 	})
 }
@@ -59,6 +63,7 @@ func (r *reserver) unreserve(_ context.Context, host string) {
 	delete(r.turns, host)
 }
 
+// block makes Reserve report that another job blocks the host for d. Other hosts get their turn.
 func (r *reserver) block(blocked string, d time.Duration) {
 	until := time.Now().Add(d)
 	r.respond = func(_ context.Context, host string) (string, error) {
@@ -70,9 +75,10 @@ func (r *reserver) block(blocked string, d time.Duration) {
 }
 
 func (r *reserver) start(opts ...lifecycle.Option) (wait func() error) {
-	return r.startRollout(r.t, r.rollout, append(opts, engine.WithJournal(r.ask.Journal))...)
+	return r.startRollout(r.t, r.rollout, append(opts, engine.WithJournal(r.control.Journal))...)
 }
 
+// turnsAfter sleeps for d, and returns the hosts that hold a turn or are waiting for one.
 func (r *reserver) turnsAfter(d time.Duration) []string {
 	time.Sleep(d)
 	synctest.Wait()
@@ -86,12 +92,16 @@ func TestHostStartsWhenItsTurnComes(t *testing.T) {
 		r.rollout.Policy.MaxConcurrent = 3
 		r.markUnavailable("ops", "cordoned", "other")
 		r.block("w001", time.Hour)
-		began, ended := time.Now(), r.start(lifecycle.WithActor("alice"))
+
+		began := time.Now()
+		wait := r.start(lifecycle.WithActor("alice"))
+
 		require.Equal(t, []string{"w001"}, r.turnsAfter(0))
 		require.Equal(t, rollout.Turn{Host: "w001", Actor: "alice", Unavailable: []string{"other"}}, r.turns["w001"])
-		require.True(t, r.hasEventText("w001 is waiting for its turn: another job"))
+		r.requireEvent(t, "w001 is waiting for its turn: another job")
+
 		require.Equal(t, hostNames(2), r.turnsAfter(89*time.Minute))
-		require.NoError(t, ended())
+		require.NoError(t, wait())
 		require.Equal(t, 90*time.Minute, time.Since(began))
 	})
 }
@@ -101,7 +111,9 @@ func TestDeadlineForATurnCountsWhileNothingRuns(t *testing.T) {
 		r.rollout.Policy.DisruptionDeadline = lifecycle.Duration(10 * time.Minute)
 		r.block("w002", time.Hour)
 		began := time.Now()
+
 		err := r.start()()
+
 		require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(err))
 		require.ErrorContains(t, err, "another job")
 		require.Equal(t, 40*time.Minute, time.Since(began))
@@ -120,16 +132,21 @@ func TestRequestGivesUpTheTurn(t *testing.T) {
 					}
 					return "another job", nil
 				}
-				ctx, ended := t.Context(), r.start()
+				ctx := t.Context()
+				wait := r.start()
 				require.Equal(t, []string{"w001"}, r.turnsAfter(time.Minute))
-				require.NoError(t, r.ask.Pause(ctx, "a test"))
+
+				require.NoError(t, r.control.Pause(ctx, "a test"))
 				require.Empty(t, r.turnsAfter(time.Minute))
-				require.NoError(t, r.ask.Resume(ctx, "a test"))
+
+				require.NoError(t, r.control.Resume(ctx, "a test"))
 				require.Equal(t, []string{"w001"}, r.turnsAfter(time.Minute))
-				require.NoError(t, r.ask.Hold(ctx, "w001", "a test"))
+
+				require.NoError(t, r.control.Hold(ctx, "w001", "a test"))
 				require.Equal(t, []string{"w002"}, r.turnsAfter(time.Minute))
-				require.NoError(t, r.ask.Cancel(ctx, "a test"))
-				require.ErrorIs(t, ended(), lifecycle.Canceled)
+
+				require.NoError(t, r.control.Cancel(ctx, "a test"))
+				require.ErrorIs(t, wait(), lifecycle.Canceled)
 				require.Zero(t, r.countStartedHosts())
 			})
 		})
@@ -141,10 +158,12 @@ func TestHaltGivesUpTheTurn(t *testing.T) {
 		r.rollout.Hosts, r.rollout.Policy.MaxConcurrent = hostNames(3), 3
 		r.fail["w001"] = lifecycle.Denied // after 20 minutes
 		r.block("w003", time.Hour)
-		ended := r.start()
+
+		wait := r.start()
+
 		require.Equal(t, hostNames(3), r.turnsAfter(19*time.Minute))
 		require.Equal(t, []string{"w002"}, r.turnsAfter(time.Minute))
-		require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(ended()))
+		require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(wait()))
 	})
 }
 
@@ -152,10 +171,12 @@ func TestStopGivesUpAllTurns(t *testing.T) {
 	withReserver(t, func(t *testing.T, r *reserver) {
 		r.block("w002", time.Hour)
 		stop := make(chan struct{})
-		ended := r.start(lifecycle.WithStop(stop))
+		wait := r.start(lifecycle.WithStop(stop))
 		require.Equal(t, hostNames(2), r.turnsAfter(time.Minute))
+
 		close(stop)
-		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(ended()))
+
+		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(wait()))
 	})
 }
 
@@ -171,10 +192,12 @@ func TestClosedWindowGivesUpTheTurn(t *testing.T) {
 						return "", clock.Sleep(ctx, 61*time.Minute-time.Since(began))
 					}
 				}
-				ended := r.start()
+
+				wait := r.start()
+
 				require.Equal(t, []string{"w001"}, r.turnsAfter(59*time.Minute))
 				require.Empty(t, r.turnsAfter(2*time.Minute))
-				require.NoError(t, ended())
+				require.NoError(t, wait())
 				require.Equal(t, 24*time.Hour, r.started["w001"].Sub(began))
 			})
 		})
@@ -183,22 +206,25 @@ func TestClosedWindowGivesUpTheTurn(t *testing.T) {
 
 func TestErrorOfReserveRefusesTheHost(t *testing.T) {
 	refuse := func(context.Context, string) (string, error) { return "", lifecycle.Precondition.Errorf("no room") }
-	withReserver(t, func(t *testing.T, r *reserver) {
-		r.respond = refuse
-		require.ErrorContains(t, r.start()(), "no room")
-		require.Zero(t, r.countStartedHosts())
+	t.Run("in the first run", func(t *testing.T) {
+		withReserver(t, func(t *testing.T, r *reserver) {
+			r.respond = refuse
+
+			require.ErrorContains(t, r.start()(), "no room")
+			require.Zero(t, r.countStartedHosts())
+		})
 	})
+
 	t.Run("in the retry of a run", func(t *testing.T) {
 		withReserver(t, func(t *testing.T, r *reserver) {
-			r.block("", 0)
+			r.respond = func(context.Context, string) (string, error) { return "", nil }
 			r.fail["w001"] = lifecycle.Denied
 			require.Error(t, r.start()())
+
 			clear(r.fail)
 			r.respond = refuse
-			old, err := scheduler.Load(t.Context(), r.ask.Journal, "r1")
-			require.NoError(t, err)
-			admit, in := func(scheduler.Status) error { return nil }, engine.WithJournal(r.ask.Journal)
-			require.NoError(t, scheduler.Reopen(t.Context(), old, scheduler.Reopening{}, admit, in))
+			reopen(t, r.control.Journal, "r1")
+
 			require.ErrorContains(t, r.start()(), "no room")
 			require.Zero(t, r.wiped["w001"])
 		})

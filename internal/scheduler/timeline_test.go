@@ -24,12 +24,14 @@ func (r *Rollout) Timeline(
 	if err != nil {
 		return Timeline{}, err
 	}
+
 	starts, ends := map[string]time.Time{}, map[string]time.Time{}
 	for {
 		started, d := p.startHosts()
 		for _, host := range started {
 			starts[host], ends[host] = p.now, p.now.Add(takes(host))
 		}
+
 		next := d.WaitUntil
 		for _, end := range ends {
 			next = timewindow.Earlier(next, end)

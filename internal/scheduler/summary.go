@@ -1,0 +1,168 @@
+package scheduler
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/guard"
+	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/journal"
+)
+
+func (c *coordinator) recordEnd(ctx context.Context, state lifecycle.State, cause error) {
+	rec := journal.Record{Type: journal.RecordEnd, State: state, Message: c.formatSummary()}
+	if cause != nil {
+		rec.Kind, rec.Message = lifecycle.KindOf(cause), cause.Error()
+	}
+	c.appendRecordOrStop(ctx, rec)
+}
+
+// finalError returns the error of a rollout that has ended.
+func (c *coordinator) finalError(state lifecycle.State) error {
+	switch state {
+	case lifecycle.StateDone:
+		return nil
+	case lifecycle.StateDeferred:
+		return &lifecycle.Error{Kind: lifecycle.Deferred, Err: c.newEndError(c.formatSummary())}
+	case lifecycle.StateCanceled:
+		text := fmt.Sprintf("canceled %s; %s", c.state.Canceled, c.formatSummary())
+		return &lifecycle.Error{Kind: lifecycle.Canceled, Err: c.newEndError(text)}
+	default:
+		text := c.formatSummary()
+		hasOnlyHostFailed := len(c.state.Hosts) == 1 && c.rules.haltReason(&c.state) != ""
+		if c.state.Halted != "" && !hasOnlyHostFailed {
+			text += "; halted: " + c.state.Halted
+		}
+		return &lifecycle.Error{Kind: c.state.KindOfFailure(c.firstHostErrorKind()), Err: c.newEndError(text)}
+	}
+}
+
+// newEndError returns the rollout's EndError. It prefers this process's original errors to the
+// recorded ones, because they also contain the error types that are not durable.
+func (c *coordinator) newEndError(message string) *rollout.EndError {
+	e := &rollout.EndError{Message: message}
+	for i := range c.state.Hosts {
+		if recorded := c.state.Hosts[i].Err(); recorded != nil {
+			e.Hosts = append(e.Hosts, cmp.Or(c.failures[i], recorded))
+		}
+	}
+	return e
+}
+
+// Err returns the recorded error of a host that has failed, or was refused or deferred, or nil.
+func (h *HostState) Err() error {
+	if h.Kind == "" {
+		return nil
+	}
+	cause := journal.Record{Kind: h.Kind, Message: h.Message, Causes: h.Causes}.Err()
+	state := cmp.Or(h.State, lifecycle.StateFailed)
+	if h.isDeferred() {
+		state = lifecycle.StateDeferred
+	}
+	return lifecycle.Wrap(&lifecycle.StateError{Run: h.Run, IsHostRun: true, State: state, Err: cause}, h.Host)
+}
+
+// firstHostErrorKind returns the kind of the first host's failure, or [lifecycle.Precondition] when
+// no host failed.
+func (c *coordinator) firstHostErrorKind() lifecycle.Kind {
+	for i := range c.state.Hosts {
+		h := &c.state.Hosts[i]
+		if h.Outcome == lifecycle.OutcomeFailed && h.Kind != "" && h.Kind != lifecycle.Canceled {
+			return h.Kind
+		}
+	}
+	return lifecycle.Precondition
+}
+
+// listFailures describes the failures, and then the deferrals. Hosts that were deferred for the
+// same reason, such as a closed window, share one entry.
+func (s *State) listFailures() (failures nameList) {
+	deferredFor := map[string]int{}
+	for i := range s.Hosts {
+		switch h := &s.Hosts[i]; {
+		case h.Outcome == lifecycle.OutcomeFailed:
+			failures.addName(h.describeFailure())
+		case h.isDeferred():
+			deferredFor[h.Message]++
+		}
+	}
+
+	for i := range s.Hosts {
+		h := &s.Hosts[i]
+		if !h.isDeferred() {
+			continue
+		}
+		if count := deferredFor[h.Message]; count == 1 {
+			failures.addName(h.describeFailure())
+		} else if count > 1 {
+			failures.addName(fmt.Sprintf("%s and %d more: %s", h.Host, count-1, h.Message))
+		}
+		delete(deferredFor, h.Message)
+	}
+	return failures
+}
+
+// formatSummary describes the first failures and deferrals, and counts the hosts by outcome.
+func (c *coordinator) formatSummary() string {
+	counts := map[string]int{}
+	for i := range c.state.Hosts {
+		h := &c.state.Hosts[i]
+		switch {
+		case h.State == lifecycle.StateCanceled && c.state.Canceled != "": // else only its run was canceled
+			counts["canceled"]++
+		case h.Idle:
+			counts["skipped"]++
+		default:
+			counts[cmp.Or(string(h.Outcome), "left")]++
+		}
+	}
+
+	var parts []string
+	for _, outcome := range []string{"done", "failed", "canceled", "deferred", "skipped", "left"} {
+		if n := counts[outcome]; n > 0 {
+			parts = append(parts, fmt.Sprintf("%d %s", n, outcome))
+		}
+	}
+	text := "hosts: " + strings.Join(parts, ", ")
+
+	failures := c.state.listFailures()
+	switch {
+	case failures.n == 0:
+		return text
+	case len(c.state.Hosts) == 1:
+		return failures.String()
+	}
+	return failures.String() + "; " + text
+}
+
+// describeFailure returns the host's message, beginning with its name once.
+func (h *HostState) describeFailure() string {
+	return lifecycle.Wrap(errors.New(h.Message), h.Host).Error()
+}
+
+// describeHostsLeftBehind returns the errors of [Rollout.CheckLeftBehind], or "".
+func (c *coordinator) describeHostsLeftBehind(ctx context.Context) string {
+	if c.rollout.CheckLeftBehind == nil {
+		return ""
+	}
+
+	var hosts nameList
+	for i := range c.state.Hosts {
+		h := &c.state.Hosts[i]
+		if h.Attempts == 0 || h.Outcome == lifecycle.OutcomeDone || h.isDeferred() {
+			continue
+		}
+		err := guard.CallContext(ctx, "CheckLeftBehind", func() error {
+			return c.rollout.CheckLeftBehind(ctx, h.Host, append(slices.Clone(h.EarlierRuns), h.Run))
+		})
+		if err != nil {
+			hosts.addName(h.Host + ": " + err.Error())
+		}
+	}
+	return hosts.String()
+}
