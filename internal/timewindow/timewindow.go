@@ -1,4 +1,4 @@
-// Package timewindow tells when daily windows in local times open and close.
+// Package timewindow computes when daily maintenance windows open and close in their time zones.
 package timewindow
 
 import (
@@ -21,15 +21,14 @@ type parsedWindow struct {
 }
 
 func (w Window) parseWindow() (parsedWindow, error) {
-	var out parsedWindow
-	var err error
-	if out.zone, err = time.LoadLocation(w.Location); err != nil || w.Location == "Local" {
-		return out, lifecycle.Invalid.Errorf(
-			"%q is not a known time zone: expected an IANA name such as Europe/Zurich, "+
-				"and the zone data installed (or the program built with the package time/tzdata)",
-			w.Location,
-		)
+	zone, err := time.LoadLocation(w.Location)
+	if err != nil || w.Location == "Local" {
+		const format = "%q is not a known time zone: expected an IANA name such as Europe/Zurich, " +
+			"and the zone data installed (or the program built with the package time/tzdata)"
+		return parsedWindow{}, lifecycle.Invalid.Errorf(format, w.Location)
 	}
+
+	out := parsedWindow{zone: zone}
 	for _, d := range w.Days {
 		if d < time.Sunday || d > time.Saturday {
 			return out, lifecycle.Invalid.Errorf("invalid weekday %d: must be between 0 (Sunday) and 6", d)
@@ -39,7 +38,9 @@ func (w Window) parseWindow() (parsedWindow, error) {
 	if len(w.Days) == 0 {
 		out.days = [7]bool{true, true, true, true, true, true, true}
 	}
-	if out.start, err = parseTimeOfDay(w.Start); err != nil {
+
+	out.start, err = parseTimeOfDay(w.Start)
+	if err != nil {
 		return out, err
 	}
 	out.end, err = parseTimeOfDay(w.End)
@@ -79,6 +80,8 @@ func firstInstantAtClockTime(year int, month time.Month, day, minutes int, zone 
 	case from.IsZero():
 		return t
 	}
+
+	// If the clocks were set back, they may already have shown this time before the change.
 	_, offset = from.Add(-time.Second).Zone()
 	if first := time.Unix(want-int64(offset), 0); first.Before(from) {
 		return first.In(zone)
@@ -86,19 +89,19 @@ func firstInstantAtClockTime(year int, month time.Month, day, minutes int, zone 
 	return t
 }
 
-// Set are a policy's windows. Starts are allowed while one is open, or always if there are
-// none.
+// Set holds a policy's windows. Nodes may start while one is open, or always if there are none.
 type Set []parsedWindow
 
 // maxSearchDays limits the search for the next opening. Every window opens once a week, unless a
 // change of the clocks skips it.
 const maxSearchDays = 22
 
-// IsOpenAt reports whether a window is open, and a time until which the response is valid.
+// IsOpenAt reports whether a window is open, and a time until which that result is valid.
 func (ws Set) IsOpenAt(now time.Time) (open bool, until time.Time) {
 	if len(ws) == 0 {
 		return true, time.Time{}
 	}
+
 	var opensNext, closesNext time.Time
 	for _, w := range ws {
 		year, month, today := now.In(w.zone).Date()
@@ -118,6 +121,7 @@ func (ws Set) IsOpenAt(now time.Time) (open bool, until time.Time) {
 			closesNext = Earlier(closesNext, closes)
 		}
 	}
+
 	if open {
 		return true, Earlier(closesNext, opensNext)
 	}
@@ -139,7 +143,10 @@ func (ws Set) ClosesAfter(now time.Time) time.Time {
 
 // Earlier returns the earlier of two times. The zero time means never.
 func Earlier(a, b time.Time) time.Time {
-	if a.IsZero() || !b.IsZero() && b.Before(a) {
+	if a.IsZero() {
+		return b
+	}
+	if !b.IsZero() && b.Before(a) {
 		return b
 	}
 	return a
@@ -148,8 +155,9 @@ func Earlier(a, b time.Time) time.Time {
 // Add adds a window to the set, or returns an Invalid error.
 func (ws *Set) Add(w Window) error {
 	parsed, err := w.parseWindow()
-	if err == nil {
-		*ws = append(*ws, parsed)
+	if err != nil {
+		return err
 	}
-	return err
+	*ws = append(*ws, parsed)
+	return nil
 }
