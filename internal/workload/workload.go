@@ -424,6 +424,7 @@ func (c podCensus) countTiedToCordons(ctx context.Context, w Workload, pods []ku
 	for _, pod := range pods {
 		podsOn[pod.Node]++
 	}
+
 	unscheduled := podsOn[""]
 	tied := 0
 	for _, name := range w.On {
@@ -434,6 +435,7 @@ func (c podCensus) countTiedToCordons(ctx context.Context, w Workload, pods []ku
 			podsOn[name]--
 			continue
 		}
+
 		call, cancel := context.WithTimeout(ctx, callTimeout)
 		n, err := c.api.Node(call, name)
 		cancel()
