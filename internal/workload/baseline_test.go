@@ -31,27 +31,33 @@ func TestResidentPodsThatCount(t *testing.T) {
 	}
 	worked := workload.Baseline{IsComplete: true, StaticPods: []string{"n/p"}}
 	wasBroken, unknown := workload.Baseline{IsComplete: true}, workload.Baseline{}
-	for name, tt := range map[string]struct {
+
+	tests := map[string]struct {
 		before workload.Baseline
 		pods   []kube.Pod
 		isBack bool
 	}{
-		"static pod is back":             {worked, static("True"), true},
-		"static pod crashes":             {worked, static("False"), false},
-		"static pod is missing":          {worked, nil, false},
-		"static pod crashed before":      {wasBroken, static("False"), true},
-		"unseen static pod crashes":      {unknown, static("False"), false},
-		"unseen daemon works":            {unknown, daemons("True", "True"), true},
-		"unseen daemon crashes":          {unknown, daemons("False", "True"), false},
-		"unseen daemon works on no node": {unknown, daemons("False", "False"), true},
-		"daemon crashed before":          {wasBroken, daemons("False", "True"), true},
-	} {
-		api := stillCluster{pods: tt.pods}
-		err := errors.Join(
-			tt.before.CheckStaticPods(t.Context(), api, "a", new(workload.Stability)),
-			tt.before.CheckDaemonSets(t.Context(), api, "a", new(workload.Stability)),
-		)
-		require.Equal(t, tt.isBack, err == nil, "%s: %v", name, err)
+		"static pod is back":             {before: worked, pods: static("True"), isBack: true},
+		"static pod crashes":             {before: worked, pods: static("False")},
+		"static pod is missing":          {before: worked},
+		"static pod crashed before":      {before: wasBroken, pods: static("False"), isBack: true},
+		"unseen static pod crashes":      {before: unknown, pods: static("False")},
+		"unseen daemon works":            {before: unknown, pods: daemons("True", "True"), isBack: true},
+		"unseen daemon crashes":          {before: unknown, pods: daemons("False", "True")},
+		"unseen daemon works on no node": {before: unknown, pods: daemons("False", "False"), isBack: true},
+		"daemon crashed before":          {before: wasBroken, pods: daemons("False", "True"), isBack: true},
+	}
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			api := staticCluster{pods: tt.pods}
+
+			err := errors.Join(
+				tt.before.CheckStaticPods(t.Context(), api, "a", new(workload.Stability)),
+				tt.before.CheckDaemonSets(t.Context(), api, "a", new(workload.Stability)),
+			)
+
+			require.Equal(t, tt.isBack, err == nil, "%v", err)
+		})
 	}
 }
 
@@ -61,13 +67,19 @@ func TestPackedBaselineIsRestored(t *testing.T) {
 		Workloads:  []workload.Workload{{Kind: "StatefulSet", Name: "db", Labels: map[string]string{"app": "db"}}},
 		StaticPods: []string{"kube-system/etcd"}, PodsCannotMove: true,
 	}
-	for _, want := range []workload.Baseline{{}, {IsComplete: true}, busy} {
-		got, err := workload.Unpack(want.Pack())
-		require.NoError(t, err)
-		require.Equal(t, want, got)
+
+	for name, want := range map[string]workload.Baseline{"unknown": {}, "idle": {IsComplete: true}, "busy": busy} {
+		t.Run(name, func(t *testing.T) {
+			got, err := workload.Unpack(want.Pack())
+			require.NoError(t, err)
+			require.Equal(t, want, got)
+		})
 	}
-	for _, damaged := range [][]byte{[]byte("{}"), busy.Pack()[:40]} {
-		_, err := workload.Unpack(damaged)
-		require.Error(t, err)
+
+	for name, damaged := range map[string][]byte{"not packed": []byte("{}"), "truncated": busy.Pack()[:40]} {
+		t.Run(name, func(t *testing.T) {
+			_, err := workload.Unpack(damaged)
+			require.Error(t, err)
+		})
 	}
 }

@@ -13,7 +13,7 @@ import (
 
 // daemonCluster has the DaemonSet csi, whose status omits the tainted node.
 type daemonCluster struct {
-	stillCluster
+	staticCluster
 	podSpec string
 	taint   kube.Taint
 }
@@ -39,41 +39,62 @@ func TestOnlyTheTemplateExcusesAMissingDaemonPod(t *testing.T) {
 	gpus := func(operator, value string) string {
 		return `{"matchExpressions":[{"key":"gpus","operator":"` + operator + `","values":["` + value + `"]}]}`
 	}
-	none, site := kube.Taint{}, kube.Taint{Key: "site", Value: "x", Effect: "NoSchedule"}
-	for _, tt := range []struct {
+	nodeName := func(name string) string {
+		return `{"matchFields":[{"key":"metadata.name","operator":"In","values":["` + name + `"]}]}`
+	}
+	site := kube.Taint{Key: "site", Value: "x", Effect: "NoSchedule"}
+
+	// The node is named a, and has the label gpus=4.
+	tests := map[string]struct {
 		podSpec  string
 		taint    kube.Taint
-		isWanted bool
+		isWanted bool // the DaemonSet should have a pod on the node
 	}{
-		{"", none, true},
-		{`"nodeSelector":{"gpus":"4"}`, none, true},
-		{`"nodeSelector":{"gpus":"8"}`, none, false},
-		{affinity(gpus("In", "8")), none, false},
-		{affinity(gpus("In", "8") + "," + gpus("Gt", "3")), none, true},
-		{affinity(gpus("Gt", "4") + "," + gpus("Lt", "4") + ",{}"), none, false},
-		{affinity(gpus("Lt", "10")), none, true},
-		{affinity(gpus("Newer", "8")), none, true},
-		{affinity(`{"matchFields":[{"key":"metadata.name","operator":"In","values":["a"]}]}`), none, true},
-		{affinity(`{"matchFields":[{"key":"metadata.name","operator":"In","values":["b"]}]}`), none, false},
-		{"", kube.Taint{Key: "node.kubernetes.io/not-ready", Effect: "NoSchedule"}, true},
-		{"", kube.Taint{Key: "site", Effect: "PreferNoSchedule"}, true},
-		{"", site, false},
-		{`"tolerations":[{"operator":"Exists"}]`, site, true},
-		{`"tolerations":[{"key":"site","value":"x"}]`, site, true},
-		{`"tolerations":[{"key":"site","value":"y"},{"key":"other","operator":"Exists"}]`, site, false},
-		{`"tolerations":[{"operator":"Exists","effect":"NoExecute"}]`, site, false},
-	} {
-		seen, err := readWorkloads(t.Context(), stillCluster{pods: podsOf("DaemonSet/csi@a")}, "a")
-		require.NoError(t, err)
-		now := daemonCluster{stillCluster{pods: podsOf("DaemonSet/csi@b")}, tt.podSpec, tt.taint}
-		underTaint, err := workload.Read(t.Context(), now, "a", 0)
-		require.NoError(t, err)
-		for _, before := range []workload.Baseline{{Workloads: seen, IsComplete: true}, {}, underTaint} {
-			if err := before.CheckDaemonSets(t.Context(), now, "a", new(workload.Stability)); tt.isWanted {
-				require.ErrorIs(t, err, lifecycle.Precondition, "%v", tt)
-			} else {
-				require.NoError(t, err, "%v", tt)
+		"no constraints":      {isWanted: true},
+		"selector matches":    {podSpec: `"nodeSelector":{"gpus":"4"}`, isWanted: true},
+		"selector differs":    {podSpec: `"nodeSelector":{"gpus":"8"}`},
+		"affinity differs":    {podSpec: affinity(gpus("In", "8"))},
+		"second term matches": {podSpec: affinity(gpus("In", "8") + "," + gpus("Gt", "3")), isWanted: true},
+		"no term matches":     {podSpec: affinity(gpus("Gt", "4") + "," + gpus("Lt", "4") + ",{}")},
+		"Lt compares numbers": {podSpec: affinity(gpus("Lt", "10")), isWanted: true},
+		"unknown operator":    {podSpec: affinity(gpus("Newer", "8")), isWanted: true},
+		"node name matches":   {podSpec: affinity(nodeName("a")), isWanted: true},
+		"node name differs":   {podSpec: affinity(nodeName("b"))},
+
+		"transient taint": {
+			taint: kube.Taint{Key: "node.kubernetes.io/not-ready", Effect: "NoSchedule"}, isWanted: true,
+		},
+		"PreferNoSchedule":     {taint: kube.Taint{Key: "site", Effect: "PreferNoSchedule"}, isWanted: true},
+		"no toleration":        {taint: site},
+		"tolerates all taints": {podSpec: `"tolerations":[{"operator":"Exists"}]`, taint: site, isWanted: true},
+		"tolerates the taint":  {podSpec: `"tolerations":[{"key":"site","value":"x"}]`, taint: site, isWanted: true},
+		"tolerates other taints": {
+			podSpec: `"tolerations":[{"key":"site","value":"y"},{"key":"other","operator":"Exists"}]`, taint: site,
+		},
+		"tolerates another effect": {
+			podSpec: `"tolerations":[{"operator":"Exists","effect":"NoExecute"}]`, taint: site,
+		},
+	}
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			seen, err := readWorkloads(t.Context(), staticCluster{pods: podsOf("DaemonSet/csi@a")}, "a")
+			require.NoError(t, err)
+			now := daemonCluster{staticCluster{pods: podsOf("DaemonSet/csi@b")}, tt.podSpec, tt.taint}
+			underTaint, err := workload.Read(t.Context(), now, "a", 0)
+			require.NoError(t, err)
+			baselines := map[string]workload.Baseline{
+				"with the pod": {Workloads: seen, IsComplete: true}, "unknown": {}, "under the taint": underTaint,
 			}
-		}
+
+			for kind, before := range baselines {
+				err := before.CheckDaemonSets(t.Context(), now, "a", new(workload.Stability))
+
+				if tt.isWanted {
+					require.ErrorIs(t, err, lifecycle.Precondition, "baseline: %s", kind)
+				} else {
+					require.NoError(t, err, "baseline: %s", kind)
+				}
+			}
+		})
 	}
 }

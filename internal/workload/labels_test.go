@@ -19,13 +19,13 @@ import (
 
 // selectingCluster applies label selectors, and records the length of each list of a namespace.
 type selectingCluster struct {
-	stillCluster
+	staticCluster
 	latency time.Duration // of reading an owner
 	lists   []int
 }
 
 func (c *selectingCluster) Pods(ctx context.Context, q kube.PodQuery) (kube.PodList, error) {
-	list, _ := c.stillCluster.Pods(ctx, q)
+	list, _ := c.staticCluster.Pods(ctx, q)
 	wanted, err := labelsel.Parse(q.Labels)
 	list.Pods = slices.DeleteFunc(list.Pods, func(p kube.Pod) bool { return !labelsel.MatchesAll(wanted, p.Labels) })
 	if q.Node == "" {
@@ -39,13 +39,13 @@ func (c *selectingCluster) Pods(ctx context.Context, q kube.PodQuery) (kube.PodL
 
 func (c *selectingCluster) Objects(ctx context.Context, q kube.ObjectQuery) ([]kube.Object, error) {
 	time.Sleep(c.latency)
-	return c.stillCluster.Objects(ctx, q)
+	return c.staticCluster.Objects(ctx, q)
 }
 
 // newSelectingCluster has the pods of podsOf. The label "app" has the owner's name without its
 // revision, except on the node "x".
 func newSelectingCluster(words string) *selectingCluster {
-	c := &selectingCluster{stillCluster: stillCluster{pods: podsOf(words), owners: map[string]string{}}}
+	c := &selectingCluster{staticCluster: staticCluster{pods: podsOf(words), owners: map[string]string{}}}
 	for i, pod := range c.pods {
 		owner := pod.ControlledBy().Name
 		app, hash, _ := strings.Cut(owner, "-")
@@ -60,31 +60,45 @@ func newSelectingCluster(words string) *selectingCluster {
 
 func TestLabelsShortenListsAndHideNoPod(t *testing.T) {
 	const others = " StatefulSet/other@b StatefulSet/other@c"
-	for name, tt := range map[string]struct {
+	tests := map[string]struct {
 		before, after string
-		lists         []int // of Read, then of Check
+		lists         []int // the lengths of the lists that Read and then Check receive
 		isBack        bool
 	}{
 		"workloads share a list": {
-			"StatefulSet/db@a ReplicaSet/web-1@a", "StatefulSet/db@b ReplicaSet/web-1@b", []int{2, 2}, true,
+			before: "StatefulSet/db@a ReplicaSet/web-1@a", after: "StatefulSet/db@b ReplicaSet/web-1@b",
+			lists: []int{2, 2}, isBack: true,
 		},
-		"a shared list lends no pods": {
-			"StatefulSet/db@a ReplicaSet/web-1@a", "ReplicaSet/web-1@b ReplicaSet/web-1@c", []int{2, 2}, false,
+		"pods of another workload in the list do not count": {
+			before: "StatefulSet/db@a ReplicaSet/web-1@a", after: "ReplicaSet/web-1@b ReplicaSet/web-1@c",
+			lists: []int{2, 2},
 		},
-		"a new revision is not ready":        {"ReplicaSet/web-1@a", "ReplicaSet/web-2@b!", []int{1, 1}, false},
-		"a custom resource is back":          {"Kafka/k@a Kafka/k@b", "Kafka/k@b Kafka/k@c", []int{4, 2}, true},
-		"a custom resource is missing a pod": {"Kafka/k@a Kafka/k@b", "Kafka/k@b Kafka/k@c!", []int{4, 2}, false},
-		"no label names the owner":           {"Kafka/k-1@a", "Kafka/k-1@b!", []int{3, 3}, false},
-		"a new ready pod has no label":       {"Kafka/k@a Kafka/k@b!", "Kafka/k@x Kafka/k@b!", []int{4, 1, 4}, true},
-		"a new sick pod has no label":        {"Kafka/k@a", "Kafka/k@x!", []int{3, 0, 3}, false},
-		"an old pod has no label":            {"Kafka/k@a Kafka/k@x", "Kafka/k@b Kafka/k@x!", []int{4, 4}, false},
-	} {
+		"a new revision is not ready": {before: "ReplicaSet/web-1@a", after: "ReplicaSet/web-2@b!", lists: []int{1, 1}},
+		"a custom resource is back": {
+			before: "Kafka/k@a Kafka/k@b", after: "Kafka/k@b Kafka/k@c", lists: []int{4, 2}, isBack: true,
+		},
+		"a custom resource is missing a pod": {
+			before: "Kafka/k@a Kafka/k@b", after: "Kafka/k@b Kafka/k@c!", lists: []int{4, 2},
+		},
+		"no label names the owner": {before: "Kafka/k-1@a", after: "Kafka/k-1@b!", lists: []int{3, 3}},
+		"a new ready pod has no label": {
+			before: "Kafka/k@a Kafka/k@b!", after: "Kafka/k@x Kafka/k@b!", lists: []int{4, 1, 4}, isBack: true,
+		},
+		"a new unready pod has no label": {before: "Kafka/k@a", after: "Kafka/k@x!", lists: []int{3, 0, 3}},
+		"an old pod has no label": {
+			before: "Kafka/k@a Kafka/k@x", after: "Kafka/k@b Kafka/k@x!", lists: []int{4, 4},
+		},
+	}
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			old, now := newSelectingCluster(tt.before+others), newSelectingCluster(tt.after+others)
 			now.owners = old.owners
 			before, err := readWorkloads(t.Context(), old, "a")
 			require.NoError(t, err)
-			if err := workload.Check(t.Context(), now, "a", before, new(workload.Stability)); tt.isBack {
+
+			err = workload.Check(t.Context(), now, "a", before, new(workload.Stability))
+
+			if tt.isBack {
 				require.NoError(t, err)
 			} else {
 				require.ErrorIs(t, err, lifecycle.Precondition)
@@ -98,12 +112,14 @@ func TestLabelsShortenListsAndHideNoPod(t *testing.T) {
 func TestFullNodeIsReadThroughASlowClient(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var words strings.Builder
-		for i := range 110 {
+		for i := range 110 { // the kubelet's default limit
 			fmt.Fprintf(&words, "StatefulSet/db%d@a ", i)
 		}
 		c := newSelectingCluster(words.String())
 		c.latency = 3 * time.Second
+
 		all, err := readWorkloads(t.Context(), c, "a")
+
 		require.NoError(t, err)
 		require.Len(t, all, 110)
 		for _, w := range all {

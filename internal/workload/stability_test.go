@@ -18,7 +18,9 @@ import (
 func TestPodThatWasUnreadyBetweenTwoPollsIsNotStable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := fakes.NewCluster(t, fakes.Layout{Kubeadm: true, Masters: 3, Workers: 3})
-		ctx, api, admin := t.Context(), cluster.Kube(), cluster.Kubernetes()
+		ctx := t.Context()
+		api := cluster.Kube()
+		admin := cluster.Kubernetes()
 		time.Sleep(time.Hour)
 		admin.AddWorkload(memkube.Workload{Kind: "DaemonSet", Namespace: "network", Name: "agent"})
 		baseline, err := workload.Read(ctx, api, "worker1", time.Minute)

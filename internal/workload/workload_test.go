@@ -13,20 +13,21 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// stillCluster is a cluster at one moment. Its controllers have their names as UIDs.
-type stillCluster struct {
+// staticCluster is a cluster at one moment. Its controllers have their names as UIDs, and the node
+// "dead" is not ready.
+type staticCluster struct {
 	kube.API
 	pods     []kube.Pod
 	owners   map[string]string // JSON by name
 	cordoned string
 }
 
-func (c stillCluster) Pods(_ context.Context, q kube.PodQuery) (kube.PodList, error) {
+func (c staticCluster) Pods(_ context.Context, q kube.PodQuery) (kube.PodList, error) {
 	isElsewhere := func(p kube.Pod) bool { return q.Node != "" && p.Node != q.Node }
 	return kube.PodList{Pods: slices.DeleteFunc(slices.Clone(c.pods), isElsewhere)}, nil
 }
 
-func (c stillCluster) Node(_ context.Context, name string) (kube.Node, error) {
+func (c staticCluster) Node(_ context.Context, name string) (kube.Node, error) {
 	n := kube.Node{Meta: kube.Meta{Name: name}, Unschedulable: name == c.cordoned}
 	if name == "dead" {
 		n.Conditions = []kube.Condition{{Type: "Ready", Status: "Unknown"}}
@@ -34,7 +35,7 @@ func (c stillCluster) Node(_ context.Context, name string) (kube.Node, error) {
 	return n, nil
 }
 
-func (c stillCluster) Objects(_ context.Context, q kube.ObjectQuery) ([]kube.Object, error) {
+func (c staticCluster) Objects(_ context.Context, q kube.ObjectQuery) ([]kube.Object, error) {
 	if q.Name == "" {
 		return nil, nil
 	}
@@ -44,14 +45,15 @@ func (c stillCluster) Objects(_ context.Context, q kube.ObjectQuery) ([]kube.Obj
 	return []kube.Object{{Meta: kube.Meta{Name: q.Name, UID: q.Name}, JSON: []byte(c.owners[q.Name])}}, nil
 }
 
-// podsOf makes pods from words like "ReplicaSet/web-1@a". A word that ends in "!" is not ready. A
-// Deployment names its ReplicaSets after itself and the label pod-template-hash (Kubernetes,
-// "Deployments").
+// podsOf makes pods from words of the form KIND/OWNER@NODE, like "ReplicaSet/web-1@a". A pod whose
+// word ends in "!" is not ready. A Deployment names its ReplicaSets after itself and the label
+// pod-template-hash (Kubernetes, "Deployments").
 func podsOf(words string) (pods []kube.Pod) {
 	for word := range strings.FieldsSeq(words) {
 		word, isUnready := strings.CutSuffix(word, "!")
 		kind, rest, _ := strings.Cut(word, "/")
 		name, node, _ := strings.Cut(rest, "@")
+
 		owner := kube.Owner{APIVersion: "apps/v1", Kind: kind, Name: name, UID: name, Controller: true}
 		pod := kube.Pod{Meta: kube.Meta{Namespace: "shop", Name: word, Owners: []kube.Owner{owner}}, Node: node}
 		if kind == "ReplicaSet" {
@@ -75,74 +77,78 @@ func TestWorkIsBackOnlyWithItsPods(t *testing.T) {
 		hasLeft    = `{"spec":{"template":{"spec":{"nodeSelector":{"pool":"other"}}}}}`
 		oneMissing = `{"status":{"desiredNumberScheduled":2,"currentNumberScheduled":1,"numberReady":1}}`
 	)
-	for name, tt := range map[string]struct {
-		before, after, owner, size, cordoned string
-		isBack                               bool
+	tests := map[string]struct {
+		before, after, owner, ownerJSON, cordoned string
+		isBack                                    bool
 	}{
 		"a cordoned node that has kept its pod excuses no other": {
 			before: "StatefulSet/db@a StatefulSet/db@b", after: "StatefulSet/db@! StatefulSet/db@b",
-			owner: "db", size: two, cordoned: "b",
+			owner: "db", ownerJSON: two, cordoned: "b",
 		},
 		"a cordoned node has lost its pod": {
 			before: "StatefulSet/db@a StatefulSet/db@b", after: "StatefulSet/db@a StatefulSet/db@!",
-			owner: "db", size: two, cordoned: "b", isBack: true,
+			owner: "db", ownerJSON: two, cordoned: "b", isBack: true,
 		},
 		"another node has died with its pod": {
 			before: "StatefulSet/db@a StatefulSet/db@dead", after: "StatefulSet/db@a",
-			owner: "db", size: two, isBack: true,
+			owner: "db", ownerJSON: two, isBack: true,
 		},
 		"a dead node excuses only its own pod": {
-			before: "StatefulSet/db@a StatefulSet/db@dead", after: "StatefulSet/db@!", owner: "db", size: two,
+			before: "StatefulSet/db@a StatefulSet/db@dead", after: "StatefulSet/db@!", owner: "db", ownerJSON: two,
 		},
 		"a dead node excuses no pod that fails elsewhere": {
 			before: "ReplicaSet/web-1@a ReplicaSet/web-1@dead", after: "ReplicaSet/web-1@a! ReplicaSet/web-1@b",
-			owner: "web-1", size: two,
+			owner: "web-1", ownerJSON: two,
 		},
 		"an update has replaced the pod with one that is not ready": {
-			before: "ReplicaSet/web-1@a", after: "ReplicaSet/web-2@a!", owner: "web-1", size: none,
+			before: "ReplicaSet/web-1@a", after: "ReplicaSet/web-2@a!", owner: "web-1", ownerJSON: none,
 		},
 		"an update has ended": {
 			before: "ReplicaSet/web-1@a", after: "ReplicaSet/web-2@b ReplicaSet/web-api-1@b!",
-			owner: "web-1", size: none, isBack: true,
+			owner: "web-1", ownerJSON: none, isBack: true,
 		},
-		"an update has a pod more": {
+		"an update has an extra pod": {
 			before: "ReplicaSet/web-1@a", after: "ReplicaSet/web-1@b ReplicaSet/web-2@a!",
-			owner: "web-1", size: one, isBack: true,
+			owner: "web-1", ownerJSON: one, isBack: true,
 		},
-		"an update had a pod more": {
+		"an update had an extra pod": {
 			before: "ReplicaSet/web-1@a ReplicaSet/web-2@b", after: "ReplicaSet/web-2@b",
-			owner: "web-1", size: none, isBack: true,
+			owner: "web-1", ownerJSON: none, isBack: true,
 		},
 		"a paused update is missing the old pod": {
 			before: "ReplicaSet/web-1@a ReplicaSet/web-2@b", after: "ReplicaSet/web-1@a! ReplicaSet/web-2@b",
-			owner: "web-1", size: one,
+			owner: "web-1", ownerJSON: one,
 		},
 		"an autoscaler has added a pod": {
 			before: "ReplicaSet/web-1@a", after: "ReplicaSet/web-1@b ReplicaSet/web-1@!",
-			owner: "web-1", size: two, isBack: true,
+			owner: "web-1", ownerJSON: two, isBack: true,
 		},
 		"an autoscaler has removed a pod": {
 			before: "ReplicaSet/web-1@a ReplicaSet/web-1@b", after: "ReplicaSet/web-1@b",
-			owner: "web-1", size: one, isBack: true,
+			owner: "web-1", ownerJSON: one, isBack: true,
 		},
 		"a DaemonSet has left the node, and another node is dead": {
 			before: "DaemonSet/csi@a", after: "DaemonSet/csi@b DaemonSet/csi@c!",
-			owner: "csi", size: hasLeft, isBack: true,
+			owner: "csi", ownerJSON: hasLeft, isBack: true,
 		},
 		"the pod of a DaemonSet is pending": {
-			before: "DaemonSet/csi@a", after: "DaemonSet/csi@b DaemonSet/csi@!", owner: "csi", size: oneUnready,
+			before: "DaemonSet/csi@a", after: "DaemonSet/csi@b DaemonSet/csi@!", owner: "csi", ownerJSON: oneUnready,
 		},
 		"the pod of a DaemonSet is not created": {
-			before: "DaemonSet/csi@a", after: "DaemonSet/csi@b", owner: "csi", size: oneMissing,
+			before: "DaemonSet/csi@a", after: "DaemonSet/csi@b", owner: "csi", ownerJSON: oneMissing,
 		},
-	} {
+	}
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			before, err := readWorkloads(t.Context(), stillCluster{pods: podsOf(tt.before)}, "a")
+			before, err := readWorkloads(t.Context(), staticCluster{pods: podsOf(tt.before)}, "a")
 			require.NoError(t, err)
-			now := stillCluster{
-				pods: podsOf(tt.after), owners: map[string]string{tt.owner: tt.size}, cordoned: tt.cordoned,
+			now := staticCluster{
+				pods: podsOf(tt.after), owners: map[string]string{tt.owner: tt.ownerJSON}, cordoned: tt.cordoned,
 			}
-			if err := workload.Check(t.Context(), now, "a", before, new(workload.Stability)); tt.isBack {
+
+			err = workload.Check(t.Context(), now, "a", before, new(workload.Stability))
+
+			if tt.isBack {
 				require.NoError(t, err)
 			} else {
 				require.ErrorIs(t, err, lifecycle.Precondition)
