@@ -37,7 +37,7 @@ type Journal interface {
 	// Release unlocks the target. Releasing a superseded lease is not an error.
 	Release(ctx context.Context, lease Lease) error
 	// Records returns the records of run, oldest first, or NotFound. The error for a corrupt record
-	// names its location.
+	// names its location. The caller owns the slice, but must not modify what a record points to.
 	Records(ctx context.Context, run string) ([]Record, error)
 	// CheckLease returns nil only if Append would accept the lease now. A lease that was released,
 	// has expired or was superseded is a Conflict. CheckLease reads no records.
