@@ -235,3 +235,15 @@ func BenchmarkList(b *testing.B) {
 		sendRequest(h, "GET", "/api/v1/pods", "")
 	}
 }
+
+// A rebuild creates the replacement Node before its kubelet starts.
+func TestTableListsANodeWithoutAddresses(t *testing.T) {
+	cluster := newTestCluster(t)
+	cluster.Kubernetes().ChangeNode("ncn-w001", func(n *kube.Node) { n.BootID, n.KubeletVersion = "", "" })
+	h := fakekube.New(fakekube.Config{Cluster: cluster})
+
+	response := sendRequest(h, "GET", "/api/v1/nodes", "", "Accept", "application/json;as=Table;v=v1;g=meta.k8s.io")
+
+	require.Equal(t, 200, response.Code)
+	require.Contains(t, response.Body.String(), "ncn-w001")
+}

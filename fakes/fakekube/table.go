@@ -129,10 +129,15 @@ func (c *codec) tableCells(o kubemodel.AnyObject) []any {
 
 func (c *codec) nodeCells(n kube.Node) []any {
 	status := toAPINode(n, c.nodeAddrs[n.Name]).Status
+	address := "<none>"
+	if len(status.Addresses) > 0 {
+		address = status.Addresses[0].Address
+	}
+
 	info := status.NodeInfo
 	return []any{
 		n.Name, formatNodeStatus(n), formatNodeRoles(n.Labels), formatAge(n.Created), info.KubeletVersion,
-		status.Addresses[0].Address, "<none>", info.OSImage, info.KernelVersion, info.ContainerRuntimeVersion,
+		address, "<none>", info.OSImage, info.KernelVersion, info.ContainerRuntimeVersion,
 	}
 }
 

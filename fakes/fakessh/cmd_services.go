@@ -83,6 +83,10 @@ func runCurl(inv *invocation) int {
 
 // runKubectl lists secrets through the master's own API server.
 func runKubectl(inv *invocation) int {
+	if len(inv.args) == 0 {
+		return inv.failUnsupportedArgs()
+	}
+
 	if strings.HasSuffix(inv.args[len(inv.args)-1], "/secrets/kubeadm-certs") {
 		if _, err := inv.sh.machine.Stat("/etc/cray/kubernetes/kubeadm-certs"); err != nil { // stands for the Secret
 			return inv.failWithMessage(1, `Error from server (NotFound): secrets "kubeadm-certs" not found`)
