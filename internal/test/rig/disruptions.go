@@ -28,20 +28,23 @@ func (f *Fixture) Elsewhere() *ncn.Site {
 	return &site
 }
 
+// Reboot calls [ncn.Reboot] for a node of the site.
 func (f *Fixture) Reboot(node string, opts ...ncn.Option) error {
 	return ncn.Reboot(f.T.Context(), f.Site.Host(node), opts...)
 }
 
+// RebootWith reboots the nodes in one job with the given rollout policy.
 func (f *Fixture) RebootWith(policy rollout.Policy, nodes ...string) error {
 	return f.Jobs().Run(f.T.Context(), ncn.Spec{Op: ncn.OpReboot, Hosts: nodes, Policy: policy})
 }
 
+// AddAction adds an on-request action to the site, and returns the option that requests it.
 func (f *Fixture) AddAction(name string, phase ncn.Phase, do ncn.Func) ncn.Option {
 	f.Site.Actions = append(f.Site.Actions, ncn.Action{Name: name, Phase: phase, Applies: ncn.OnRequest, Do: do})
 	return ncn.WithAction(name, nil)
 }
 
-// AddFailingCheck adds a check that fails for some nodes, until repair is called.
+// AddFailingCheck adds the check "sensor", which fails for the nodes until repair is called.
 func (f *Fixture) AddFailingCheck(before ncn.CheckStage, nodes ...string) (repair func()) {
 	var isRepaired atomic.Bool
 	f.Site.Checks = append(f.Site.Checks, ncn.Check{
@@ -58,31 +61,33 @@ func (f *Fixture) AddFailingCheck(before ncn.CheckStage, nodes ...string) (repai
 
 // BreakFirmware runs the job "flash", whose action fails and remains pending on the node.
 func (f *Fixture) BreakFirmware(node string) {
-	flash := f.AddAction(
-		"flash",
-		ncn.Drained,
-		func(context.Context, ncn.Task) error { return errors.New("half written") },
-	)
+	flash := f.AddAction("flash", ncn.Drained, func(context.Context, ncn.Task) error {
+		return errors.New("half written")
+	})
 	require.Error(f.T, ncn.Maintain(f.T.Context(), f.Site.Host(node), flash, ncn.WithID("flash")))
 }
 
+// Wait advances the fake clock, and lets the cluster catch up.
 func (f *Fixture) Wait(d time.Duration) {
 	time.Sleep(d)
 	f.RunDueTimers()
 }
 
+// TakesPods reports whether a node is ready, uncordoned and free of taints.
 func (f *Fixture) TakesPods(name string) bool {
 	node, _ := f.Kubernetes().Node(name)
 	isReady, _ := node.Ready()
 	return isReady && !node.Unschedulable && len(node.Taints) == 0
 }
 
+// Disruptions returns the cluster's maintenance locks.
 func (f *Fixture) Disruptions() []ncn.MaintenanceLock {
 	locks, err := f.Cluster.Site().MaintenanceLocks(f.T.Context())
 	require.NoError(f.T, err)
 	return locks
 }
 
+// DeleteLockTable deletes the ConfigMap that holds the maintenance locks.
 func (f *Fixture) DeleteLockTable() {
 	table, err := disruption.Read(f.T.Context(), f.Kube())
 	require.NoError(f.T, err)
@@ -101,6 +106,7 @@ func (f *Fixture) MostDown(nodes []string, work func()) int {
 	}, work)
 }
 
+// CorruptLockTable replaces the maintenance locks with invalid JSON.
 func (f *Fixture) CorruptLockTable() { f.ReplaceLockTable("{") }
 
 // ReplaceLockTable creates the lock ConfigMap again, with text as its table.
@@ -111,6 +117,7 @@ func (f *Fixture) ReplaceLockTable(text string) {
 	require.NoError(f.T, f.Kube().CreateObject(f.T.Context(), disruption.Query(), []byte(manifest)))
 }
 
+// InterruptAfter runs an operation as the job "j", and cancels its context after the step.
 func (f *Fixture) InterruptAfter(step string, op ncn.Op, node string) error {
 	ctx, stop := context.WithCancel(f.T.Context())
 	defer stop()

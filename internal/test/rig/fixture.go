@@ -37,9 +37,14 @@ func newFixture(t *testing.T, cluster *fakes.Cluster, hasCSM bool) *Fixture {
 	}
 }
 
+// SmallestCSM returns a CSM layout with three nodes of each role.
 func SmallestCSM() fakes.Layout { return fakes.Layout{Masters: 3, Workers: 3, Storage: 3} }
+
+// PlainLayout returns a kubeadm layout with three masters and three workers.
 func PlainLayout() fakes.Layout { return fakes.Layout{Kubeadm: true, Masters: 3, Workers: 3} }
 
+// LayoutWith returns a layout that has the named node: standalone for "host1", CSM for "ncn-w001",
+// and kubeadm for "worker1".
 func LayoutWith(node string) fakes.Layout {
 	if strings.HasPrefix(node, "host") {
 		return fakes.Layout{Standalone: 3}
@@ -50,14 +55,18 @@ func LayoutWith(node string) fakes.Layout {
 	return PlainLayout()
 }
 
+// Jobs returns a new job service for the site.
 func (f *Fixture) Jobs() *job.Service { return NewJobService(f.Site) }
 
+// RoleOf looks up a node's role in the inventory.
 func (f *Fixture) RoleOf(name string) lifecycle.Role {
 	node, err := f.Node(f.T.Context(), name)
 	require.NoError(f.T, err)
 	return node.Role
 }
 
+// NewSpec returns a copy of f.Spec for the operation and hosts. If the operation needs an image and
+// f.Spec has none, it selects the next one.
 func (f *Fixture) NewSpec(op ncn.Op, hosts ...string) ncn.Spec {
 	spec := f.Spec
 	spec.Op, spec.Hosts, spec.Role = op, hosts, ncn.AnyRole
@@ -65,24 +74,27 @@ func (f *Fixture) NewSpec(op ncn.Op, hosts ...string) ncn.Spec {
 	if spec.Image != nil || !needsImage {
 		return spec
 	}
-	image, ofStorage := f.Release().NextImages()
+
+	image, storageImage := f.Release().NextImages()
 	switch isStorage := f.RoleOf(hosts[0]) == ncn.Storage; {
 	case !f.HasCSM:
 		spec.Image = &ncn.ImageRef{Path: "debian", Version: "13"}
 	case isStorage && op == ncn.OpUpgrade:
-		spec.StorageImage = &ofStorage
+		spec.StorageImage = &storageImage
 	case isStorage:
-		spec.Image = &ofStorage
+		spec.Image = &storageImage
 	default:
 		spec.Image = &image
 	}
 	return spec
 }
 
+// Run runs an operation on the hosts as one job.
 func (f *Fixture) Run(op ncn.Op, hosts ...string) error {
 	return f.Jobs().Run(f.T.Context(), f.NewSpec(op, hosts...))
 }
 
+// RunAll runs the operations on a node in order, and requires that each succeeds.
 func (f *Fixture) RunAll(node string, ops ...ncn.Op) {
 	f.T.Helper()
 	for _, op := range ops {
@@ -93,7 +105,7 @@ func (f *Fixture) RunAll(node string, ops ...ncn.Op) {
 	}
 }
 
-// FlowOf returns the operations of the specification's rebuild.
+// FlowOf returns the sequence of separate operations that rebuilds a CSM node.
 func (f *Fixture) FlowOf(node string) []ncn.Op {
 	middle := []ncn.Op{
 		ncn.OpBackup,
@@ -103,6 +115,7 @@ func (f *Fixture) FlowOf(node string) []ncn.Op {
 		ncn.OpRestore,
 		ncn.OpPostRebuild,
 	}
+
 	if f.RoleOf(node) == ncn.Storage {
 		return append(middle, ncn.OpValidate)
 	}
@@ -117,7 +130,7 @@ func (f *Fixture) PrepareFor(op ncn.Op, nodes ...string) {
 	switch first := nodes[0]; {
 	case f.RoleOf(first) == ncn.Standalone:
 	case op == ncn.OpRollback:
-		if !f.HasCSM { // the first system does not name its image
+		if !f.HasCSM { // the original OS does not record its image
 			require.NoError(f.T, f.Run(ncn.OpRebuild, nodes...))
 		}
 		require.NoError(f.T, f.Run(ncn.OpUpgrade, nodes...))
@@ -129,7 +142,7 @@ func (f *Fixture) PrepareFor(op ncn.Op, nodes ...string) {
 	}
 }
 
-// After calls change once, when a step has ended.
+// After calls change once, when a step has ended. It replaces the site's observer.
 func (f *Fixture) After(step string, change func()) {
 	once := sync.OnceFunc(change)
 	f.Site.Observer = func(e lifecycle.Event) {
@@ -145,7 +158,8 @@ func (f *Fixture) IsCordoned(name string) bool { return IsCordoned(f.Cluster, na
 // matches all nodes.
 func (f *Fixture) SetPodsReady(name, node, status string) {
 	for _, pod := range f.Kubernetes().Pods() {
-		if strings.Contains(pod.Name, name) && (node == "" || pod.Node == node) {
+		isOnNode := node == "" || pod.Node == node
+		if strings.Contains(pod.Name, name) && isOnNode {
 			f.Kubernetes().ChangePod(pod.Ref(), func(p *kube.Pod) {
 				p.Conditions = []kube.Condition{{Type: "Ready", Status: status}}
 			})
@@ -153,7 +167,8 @@ func (f *Fixture) SetPodsReady(name, node, status string) {
 	}
 }
 
-// AddEtcdOnDistinctNodes follows cray-etcd, charts/cray-etcd-base/values.yaml.
+// AddEtcdOnDistinctNodes adds an etcd StatefulSet with one pod on each of three workers. Source:
+// cray-etcd, charts/cray-etcd-base/values.yaml.
 func (f *Fixture) AddEtcdOnDistinctNodes() {
 	f.Kubernetes().AddWorkload(memkube.Workload{
 		Kind: "StatefulSet", Namespace: "services", Name: "cray-power-control-bitnami-etcd",
@@ -162,16 +177,8 @@ func (f *Fixture) AddEtcdOnDistinctNodes() {
 	})
 }
 
-func RequireFailedCheck(t *testing.T, err error, name string) *ncn.CheckError {
-	t.Helper()
-	var failed *ncn.CheckError
-	require.ErrorAs(t, err, &failed)
-	require.Equal(t, name, failed.Check, "%v", err)
-	require.Equal(t, failed.Waivable, strings.Contains(err.Error(), "("+name+" can be waived)"), "%v", err)
-	return failed
-}
-
-// RequireReboot gives the requests a condition that always holds.
+// RequireReboot makes every node report that it needs a reboot, and makes f.Spec depend on that
+// condition. It asserts nothing.
 func (f *Fixture) RequireReboot() {
 	f.Site.Conditions = []ncn.Condition{{Name: "always", Script: "true"}}
 	f.HandleCommand(
@@ -181,10 +188,12 @@ func (f *Fixture) RequireReboot() {
 	f.Spec.If = "always"
 }
 
+// InstallKured adds the DaemonSet of kured, a competing reboot daemon.
 func (f *Fixture) InstallKured() {
 	f.Kubernetes().AddWorkload(memkube.Workload{Kind: "DaemonSet", Namespace: "kube-system", Name: "kured"})
 }
 
+// StopMultipath disables multipathd on the application node, which is an iSCSI client.
 func (f *Fixture) StopMultipath() {
 	client, _ := fakeaccess.ClusterOf(f.Cluster).ConnectToClient(simenv.ApplicationNode)
 	client.SetServiceEnabled("multipathd.service", false)

@@ -23,7 +23,8 @@ func CSMWithSpares(release fakes.Release) fakes.Layout {
 func Run(t *testing.T, layout fakes.Layout, test func(*testing.T, *Fixture)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		test(t, newFixture(t, fakes.NewCluster(t, layout), !layout.Kubeadm && layout.Standalone == 0))
+		hasCSM := !layout.Kubeadm && layout.Standalone == 0
+		test(t, newFixture(t, fakes.NewCluster(t, layout), hasCSM))
 	})
 }
 

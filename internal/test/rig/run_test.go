@@ -30,6 +30,7 @@ func TestNodeScenarioFailsIfItBreaksTheQuorum(t *testing.T) {
 		})
 		return
 	}
+
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
 	child := exec.CommandContext(ctx, os.Args[0], "-test.run=^"+t.Name()+"$")
@@ -52,14 +53,16 @@ func (r *failureRecorder) Errorf(format string, args ...any) {
 }
 
 func TestScenarioPassesOnlyWithExactlyTheExpectedViolations(t *testing.T) {
-	for name, tt := range map[string]struct {
+	tests := map[string]struct {
 		expected []string
 		failures int
 	}{
-		"the expected violation": {[]string{"I1 broken"}, 0},
-		"an unexpected one":      {nil, 1},
-		"a missing one":          {[]string{"I1 broken", "I7 broken"}, 1},
-	} {
+		"the expected violation": {expected: []string{"I1 broken"}, failures: 0},
+		"an unexpected one":      {failures: 1},
+		"a missing one":          {expected: []string{"I1 broken", "I7 broken"}, failures: 1},
+	}
+
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			var recorder failureRecorder
 

@@ -13,19 +13,23 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// FlagInstaller is a user's installer that does not ask, like Foreman.
+// FlagInstaller is a custom installer that, like Foreman, only has a build flag for each node. It
+// erases disks without waiting for admission.
 type FlagInstaller struct {
-	W                        *fakes.Cluster
-	Refusal                  error
-	IgnoresImage, StaysArmed bool
-	Order                    ncn.InstallOrder // of the last Arm
+	W            *fakes.Cluster
+	Refusal      error            // the result of Check
+	IgnoresImage bool             // install Debian 12, whatever was ordered
+	StaysArmed   bool             // keep reporting the node as armed after the first Arm
+	Order        ncn.InstallOrder // the argument of the last Arm
 }
 
 func (i *FlagInstaller) Check(context.Context, ncn.InstallOrder) error { return i.Refusal }
 
 func (i *FlagInstaller) Arm(ctx context.Context, o ncn.InstallOrder) error {
+	i.Order = o
+
 	image := ncn.ImageRef{Path: "debian", Version: "12"}
-	if i.Order = o; o.Image != nil && !i.IgnoresImage {
+	if o.Image != nil && !i.IgnoresImage {
 		image = *o.Image
 	}
 	return i.W.SetBuildFlag(ctx, o.Node.Name, image)
@@ -41,11 +45,13 @@ func (*FlagInstaller) Admit(context.Context, ncn.InstallOrder) error { return er
 
 func (i *FlagInstaller) Status(ctx context.Context, n lifecycle.Node) (ncn.InstallStatus, error) {
 	next, err := i.W.BuildFlag(ctx, n.Name)
-	next.Armed = next.Armed || i.StaysArmed && i.Order.ID != ""
+	if i.StaysArmed && i.Order.ID != "" {
+		next.Armed = true
+	}
 	return ncn.InstallStatus{Next: next}, err
 }
 
-// OwnWork is a [ncn.Work] made of functions. plan may be nil.
+// OwnWork is a [ncn.Work] made of functions. OnPlan may be nil.
 type OwnWork struct {
 	OnPlan  func(ncn.Task) (json.RawMessage, error)
 	OnSteps func(ncn.Task, json.RawMessage) (steps, final []lifecycle.Step)
@@ -62,6 +68,7 @@ func (w OwnWork) Steps(task ncn.Task, facts json.RawMessage) (steps, final []lif
 	return w.OnSteps(task, facts)
 }
 
+// ExecFunc adapts a function to [lifecycle.Runner].
 type ExecFunc func(context.Context, lifecycle.Node, lifecycle.Command) (lifecycle.Result, error)
 
 func (f ExecFunc) Run(ctx context.Context, n lifecycle.Node, c lifecycle.Command) (lifecycle.Result, error) {
@@ -85,11 +92,12 @@ func (r ACLRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.C
 	return r.Runner.Run(ctx, node, cmd)
 }
 
+// ForeignOption is an [ncn.Option] that package ncn does not know.
 type ForeignOption struct{}
 
 func (ForeignOption) NodeOption() {}
 
-// WithoutUUID hides the UUIDs of a controller.
+// WithoutUUID is a power controller whose BMCs report no system UUID.
 type WithoutUUID struct{ power.Controller }
 
 func (WithoutUUID) SystemUUID(context.Context, power.BMC) (string, error) { return "", nil }
@@ -108,6 +116,7 @@ type JumpingRunner struct {
 
 func (j JumpingRunner) JumpHostBootIDs(context.Context) []string { return []string{j.Through.BootID()} }
 
+// JournalInEtcd is a journal that reports being stored on the given etcd member.
 type JournalInEtcd struct {
 	journal.Journal
 	Member journal.Member
@@ -141,3 +150,13 @@ func (c SwappedBMCs) SetBoot(ctx context.Context, _ power.BMC, b power.Boot) err
 }
 
 func (SwappedBMCs) SystemUUID(context.Context, power.BMC) (string, error) { return "", nil }
+
+// OwnFixedSteps returns work for an action that always consists of the given steps.
+func OwnFixedSteps(steps []lifecycle.Step, final ...lifecycle.Step) OwnWork {
+	return OwnWork{OnSteps: func(ncn.Task, json.RawMessage) (_, _ []lifecycle.Step) { return steps, final }}
+}
+
+// AlwaysAction returns an action that runs without being requested.
+func AlwaysAction(name string, phase ncn.Phase, work ncn.Work) ncn.Action {
+	return ncn.Action{Name: name, Phase: phase, Applies: ncn.Always, Do: work}
+}
