@@ -34,6 +34,7 @@ func submitReboot(f *rig.Fixture, id string, policy rollout.Policy, nodes ...str
 	require.NoError(f.T, err)
 }
 
+// inThreeDays returns a policy whose next maintenance window opens in three days.
 func inThreeDays() rollout.Policy {
 	day := time.Now().UTC().AddDate(0, 0, 3).Weekday()
 	return rollout.Policy{Windows: []rollout.Window{{Days: []time.Weekday{day}, Start: "01:00", End: "05:00"}}}
@@ -42,13 +43,14 @@ func inThreeDays() rollout.Policy {
 // requireDeferredFor checks that a job reports a node as deferred, and names the job that holds it.
 func requireDeferredFor(t *testing.T, status job.Status, node, holder string) {
 	t.Helper()
-	h := status.Hosts[slices.IndexFunc(status.Hosts, func(h job.HostStatus) bool { return h.Name == node })]
+	i := slices.IndexFunc(status.Hosts, func(h job.HostStatus) bool { return h.Name == node })
+	h := status.Hosts[i]
 	require.Equal(t, job.HostDeferred, h.State, h.Message)
 	require.Contains(t, h.Message, holder)
 }
 
 func TestBackupDefersTheNodeOfAnotherJob(t *testing.T) {
-	for name, occupyWorker2 := range map[string]func(*rig.Fixture){
+	tests := map[string]func(*rig.Fixture){
 		"waiting for its window": func(f *rig.Fixture) { submitReboot(f, "other", inThreeDays(), "worker2") },
 		"paused": func(f *rig.Fixture) {
 			submitReboot(f, "other", rollout.Policy{}, "worker2")
@@ -73,7 +75,9 @@ func TestBackupDefersTheNodeOfAnotherJob(t *testing.T) {
 			f.T.Cleanup(func() { <-ended })
 			<-started
 		},
-	} {
+	}
+
+	for name, occupyWorker2 := range tests {
 		rig.Subtest(t, name, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
 			occupyWorker2(f)
 
@@ -158,6 +162,8 @@ func TestBackupDefersANodeThatIsTakenWhileItIsBeingPlanned(t *testing.T) {
 			}
 			_ = ncn.Reboot(ctx, operator.Host("worker2"), ncn.WithID("other"))
 		})
+
+		// Another job takes worker2 just as the backup first contacts it.
 		f.Site.Exec = rig.ExecFunc(
 			func(ctx context.Context, n lifecycle.Node, c lifecycle.Command) (lifecycle.Result, error) {
 				if n.Name == "worker2" {
@@ -213,7 +219,7 @@ func TestBackupNamesTheFailedJobOfANodeThatItCannotSave(t *testing.T) {
 }
 
 func TestFailedBackupStopsNeitherOtherNodesNorTheNextBackup(t *testing.T) {
-	for name, breakWorker1 := range map[string]func(*rig.Fixture){
+	tests := map[string]func(*rig.Fixture){
 		"unreachable": func(f *rig.Fixture) { f.Machine("worker1").Crash() },
 		"the transfer fails": func(f *rig.Fixture) {
 			exec := f.Site.Exec
@@ -225,7 +231,9 @@ func TestFailedBackupStopsNeitherOtherNodesNorTheNextBackup(t *testing.T) {
 					return exec.Run(ctx, n, c)
 				})
 		},
-	} {
+	}
+
+	for name, breakWorker1 := range tests {
 		rig.Subtest(t, name, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
 			breakWorker1(f)
 			submitReboot(f, "other", inThreeDays(), "worker2")

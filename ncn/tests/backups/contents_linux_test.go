@@ -27,26 +27,30 @@ type realVolume struct {
 	planted string // a path that the node adds to its backup
 }
 
-// runWithRealVolume runs the test on a worker whose volume was filled by a shell command.
-func runWithRealVolume(t *testing.T, fill string, test func(*testing.T, *rig.KubeadmNode, *realVolume)) {
+func skipUnlessRoot(t *testing.T) {
 	t.Helper()
 	if os.Geteuid() != 0 {
 		t.Skip("SKIPPED a volume in a real shell: the scripts are root's")
 	}
+}
+
+// addRealVolume gives the node a backed-up volume, and fills it with a shell command. The volume is
+// erased when the node boots its new OS.
+func addRealVolume(t *testing.T, n *rig.KubeadmNode, fill string) *realVolume {
+	t.Helper()
 	dir, err := os.MkdirTemp("/dev/shm", "lifecycle-") // in memory, because a restore waits for the disk
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, os.RemoveAll(dir)) })
 
-	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
-		v := &realVolume{Runner: n.Site.Exec, t: t, dir: dir}
-		v.sh("touch -d 2020-01-01 installed; mkdir data; cd data; " + fill)
-		n.Site.Exec = v
-		rig.BackUpOnAllNodes(n.Site, dir+"/data")
-		n.AfterStep("boot", func(lifecycle.Event) { v.sh("rm -r ./*; touch installed") })
-		test(t, n, v)
-	})
+	v := &realVolume{Runner: n.Site.Exec, t: t, dir: dir}
+	v.sh("touch -d 2020-01-01 installed; mkdir data; cd data; " + fill)
+	n.Site.Exec = v
+	rig.BackUpOnAllNodes(n.Site, dir+"/data")
+	n.AfterStep("boot", func(lifecycle.Event) { v.sh("rm -r ./*; touch installed") })
+	return v
 }
 
+// sh runs a script in v.dir, and returns its output.
 func (v *realVolume) sh(script string) string {
 	out, err := exec.CommandContext(v.t.Context(), "/bin/sh", "-ec", "cd "+v.dir+"; "+script).CombinedOutput()
 	require.NoError(v.t, err, "%s", out)
@@ -70,7 +74,8 @@ func (v *realVolume) Run(ctx context.Context, node lifecycle.Node, c lifecycle.C
 
 	var stderr bytes.Buffer
 	cmd := exec.CommandContext(ctx, "/bin/sh", "-c", c.Script)
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(strings.Join(c.Args, "\n")+"\n"), c.Stdout, &stderr
+	cmd.Stdout, cmd.Stderr = c.Stdout, &stderr
+	cmd.Stdin = strings.NewReader(strings.Join(c.Args, "\n") + "\n")
 	if c.Stdin != nil {
 		cmd.Stdin = io.MultiReader(cmd.Stdin, c.Stdin)
 	}
@@ -81,7 +86,9 @@ func (v *realVolume) Run(ctx context.Context, node lifecycle.Node, c lifecycle.C
 }
 
 func TestRebuildKeepsOrdinaryVolumeContents(t *testing.T) {
-	for name, fill := range map[string]string{
+	skipUnlessRoot(t)
+
+	tests := map[string]string{
 		"absolute link":       "ln -s /var/run/mysqld/mysqld.sock f",
 		"link out of it":      "ln -s ../../../../../../.. f",
 		"hard link to a link": "ln -s /usr/bin/python3 f; ln -P f g",
@@ -91,23 +98,29 @@ func TestRebuildKeepsOrdinaryVolumeContents(t *testing.T) {
 		"Latin-1 name":        `echo x >"$(printf 'caf\351')"; ln -s caf* link`,
 		"macOS icon":          `touch "$(printf 'Icon\r')"`,
 		"quotes":              `touch 'a "b" -> "c\n'`,
-	} {
+	}
+
+	for name, fill := range tests {
 		t.Run(name, func(t *testing.T) {
-			runWithRealVolume(t, fill, func(t *testing.T, n *rig.KubeadmNode, v *realVolume) {
+			rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+				volume := addRealVolume(t, n, fill)
 				const list = "stat -c '%N %f %s %h %u' data/*"
-				before := v.sh(list)
+				before := volume.sh(list)
 
 				require.NoError(t, n.Rebuild())
 
-				require.Equal(t, before, v.sh(list))
+				require.Equal(t, before, volume.sh(list))
 			})
 		})
 	}
 }
 
 func TestOldSystemCannotPlantFilesOutsideTheSavedPaths(t *testing.T) {
-	runWithRealVolume(t, "touch f ../cron", func(t *testing.T, n *rig.KubeadmNode, v *realVolume) {
-		v.planted = v.dir + "/cron"
+	skipUnlessRoot(t)
+
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		volume := addRealVolume(t, n, "touch f ../cron")
+		volume.planted = volume.dir + "/cron"
 
 		require.ErrorContains(t, n.Rebuild(), "cron")
 
@@ -116,24 +129,34 @@ func TestOldSystemCannotPlantFilesOutsideTheSavedPaths(t *testing.T) {
 }
 
 func TestACLIsKeptOrRefusedBeforeTheDrain(t *testing.T) {
+	skipUnlessRoot(t)
+
 	if _, err := exec.LookPath("setfacl"); err != nil {
 		t.Skip("SKIPPED ACLs: setfacl is not installed")
 	}
-	runWithRealVolume(t, "touch f; setfacl -m u:7:r f", func(t *testing.T, n *rig.KubeadmNode, v *realVolume) {
+
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		volume := addRealVolume(t, n, "touch f; setfacl -m u:7:r f")
 		requireFileRefusedEarly(n, "data/f has an ACL")
 
-		require.NoError(t, n.Rebuild(ncn.Accept("attributes:"+v.dir+"/data", rig.Reason)))
+		require.NoError(t, n.Rebuild(ncn.Accept("attributes:"+volume.dir+"/data", rig.Reason)))
 	})
 }
 
 func TestRealListingRevealsUnsavableFiles(t *testing.T) {
-	for culprit, fill := range map[string]string{
+	skipUnlessRoot(t)
+
+	tests := map[string]string{
 		"data/whiteout": "mknod whiteout c 0 0", // overlayfs's marker, which needs no privilege
 		`data/a\nb`:     `touch "$(printf 'a\nb')"`,
 		"bytes":         "truncate -s 257G image",
-	} {
+	}
+
+	for culprit, fill := range tests {
 		t.Run(culprit, func(t *testing.T) {
-			runWithRealVolume(t, fill, func(_ *testing.T, n *rig.KubeadmNode, _ *realVolume) {
+			rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+				addRealVolume(t, n, fill)
+
 				requireFileRefusedEarly(n, culprit)
 			})
 		})
@@ -141,32 +164,39 @@ func TestRealListingRevealsUnsavableFiles(t *testing.T) {
 }
 
 func TestSparseFilesMustFitTheSystemDisk(t *testing.T) {
-	runWithRealVolume(t, "touch image; ln image copy", func(t *testing.T, n *rig.KubeadmNode, v *realVolume) {
+	skipUnlessRoot(t)
+
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		volume := addRealVolume(t, n, "touch image; ln image copy")
 		n.Site.BackupOptions = []backup.Option{backup.WithLimits(backup.Limits{MaxBytes: 1 << 50})}
 
-		v.sh(fmt.Sprintf("truncate -s %d data/image", n.System.Size*3/4))
+		volume.sh(fmt.Sprintf("truncate -s %d data/image", n.System.Size*3/4))
 		require.NoError(t, n.PreviewDetails(n.Spec()).Err, "a hard link needs no room")
 
-		v.sh(fmt.Sprintf("truncate -s %d data/image", n.System.Size+1))
+		volume.sh(fmt.Sprintf("truncate -s %d data/image", n.System.Size+1))
 		requireFileRefusedEarly(n, "system disk")
 	})
 }
 
 func TestVolumeInUseIsNotRefusedBeforeTheDrain(t *testing.T) {
-	runWithRealVolume(t, "touch f", func(t *testing.T, n *rig.KubeadmNode, v *realVolume) {
-		socket, err := new(net.ListenConfig).Listen(t.Context(), "unix", v.dir+"/data/mysqld.sock")
+	skipUnlessRoot(t)
+
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		volume := addRealVolume(t, n, "touch f")
+		socket, err := new(net.ListenConfig).Listen(t.Context(), "unix", volume.dir+"/data/mysqld.sock")
 		require.NoError(t, err)
 		defer socket.Close()
+
 		// The loop ends when the file is removed, at the latest by the test's cleanup.
 		const churn = "while [ -e f ]; do mkdir -p tmp/a/b; touch tmp/1 tmp/a/2 tmp/a/b/3; rm -r tmp; done"
-		pod := exec.CommandContext(t.Context(), "/bin/sh", "-c", "cd "+v.dir+"/data; "+churn)
+		pod := exec.CommandContext(t.Context(), "/bin/sh", "-c", "cd "+volume.dir+"/data; "+churn)
 		require.NoError(t, pod.Start())
 
 		for range 20 {
 			require.NoError(t, n.PreviewDetails(n.Spec()).Err)
 		}
 
-		v.sh("rm data/f")
+		volume.sh("rm data/f")
 		require.NoError(t, pod.Wait())
 	})
 }

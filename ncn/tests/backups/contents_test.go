@@ -62,7 +62,7 @@ func TestMySQLSocketLinkIsKeptOrRefusedBeforeTheDrain(t *testing.T) {
 
 				require.NoError(t, n.Rebuild())
 
-				n.RequireInService(2)
+				n.RequireInService(rig.ReinstalledOnce)
 				restored, err := fakeaccess.MachineOf(n.Machine).Lstat(link)
 				require.NoError(t, err)
 				require.Equal(t, socket, restored.Link)
@@ -72,16 +72,26 @@ func TestMySQLSocketLinkIsKeptOrRefusedBeforeTheDrain(t *testing.T) {
 }
 
 func TestUnsavableFileIsRefusedBeforeTheDrain(t *testing.T) {
-	for name, tt := range map[string]struct {
+	tests := map[string]struct {
 		path, culprit string
 		file          fakes.File
 	}{
-		"device":            {"/root/jail/null", "jail/null", fakes.File{Mode: fs.ModeDevice | fs.ModeCharDevice}},
-		"newline in a name": {"/root/a\nb", `root/a\nb`, fakes.File{Mode: 0o600}},
-		"newline in a link": {"/root/link", "root/link", linkTo("a\nb")},
+		"device": {
+			path:    "/root/jail/null",
+			culprit: "jail/null",
+			file:    fakes.File{Mode: fs.ModeDevice | fs.ModeCharDevice},
+		},
+		"newline in a name": {path: "/root/a\nb", culprit: `root/a\nb`, file: fakes.File{Mode: 0o600}},
+		"newline in a link": {path: "/root/link", culprit: "root/link", file: linkTo("a\nb")},
 		// The site's own path contains the default one, whose links are still checked.
-		"link in a default path": {"/root/.ssh/authorized_keys2", "authorized_keys2", linkTo("/etc/ssh/keys")},
-	} {
+		"link in a default path": {
+			path:    "/root/.ssh/authorized_keys2",
+			culprit: "authorized_keys2",
+			file:    linkTo("/etc/ssh/keys"),
+		},
+	}
+
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 				rig.BackUpOnAllNodes(n.Site, "/root")
@@ -97,9 +107,11 @@ func TestUnsavableFileIsRefusedBeforeTheDrain(t *testing.T) {
 }
 
 func TestExceededLimitIsRefusedBeforeTheDrain(t *testing.T) {
-	for culprit, limits := range map[string]backup.Limits{
+	tests := map[string]backup.Limits{
 		"1 entries": {MaxEntries: 1}, "2048 bytes": {MaxBytes: 2048},
-	} {
+	}
+
+	for culprit, limits := range tests {
 		t.Run(culprit, func(t *testing.T) {
 			rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(_ *testing.T, n *rig.KubeadmNode) {
 				n.Site.BackupOptions = []backup.Option{backup.WithLimits(limits)}
@@ -120,13 +132,15 @@ func TestDeviceIsRefusedBeforeAnyRoleIsDisrupted(t *testing.T) {
 }
 
 func TestBackupRefusesEntriesOutsideItsPaths(t *testing.T) {
-	for name, planted := range map[string]tar.Header{
+	tests := map[string]tar.Header{
 		"file":             {Typeflag: tar.TypeReg, Name: "etc/cron.d/backdoor"},
 		"similar name":     {Typeflag: tar.TypeReg, Name: "srv/data2"},
 		"parent directory": {Typeflag: tar.TypeDir, Name: "srv/", Mode: 0o777},
 		"root directory":   {Typeflag: tar.TypeDir, Name: "./", Mode: 0o777},
 		"hard link":        {Typeflag: tar.TypeLink, Name: "etc/cron.d/backdoor", Linkname: "srv/data/f"},
-	} {
+	}
+
+	for name, planted := range tests {
 		t.Run(name, func(t *testing.T) {
 			rig.RunOnNodes(t, rig.NodeOfEachRole(), func(t *testing.T, n *rig.NodeFixture) {
 				n.Site.BackupPaths = map[lifecycle.Role][]string{rig.RoleByName(n.Name): {"/srv/data"}}

@@ -17,18 +17,16 @@ import (
 
 const volumeDir = "/opt/volumes/db"
 
-// runWithNewerRows runs a test on a node whose table has changed since its backup.
-func runWithNewerRows(t *testing.T, test func(*testing.T, *rig.KubeadmNode)) {
-	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
-		rig.BackUpOnAllNodes(n.Site, "/opt/volumes")
-		rig.WriteTable(t, n.Machine, volumeDir, "rows")
-		require.NoError(t, ncn.Backup(t.Context(), n.Host()))
-		time.Sleep(time.Minute)
-		rig.WriteTable(t, n.Machine, volumeDir, "newer rows")
-		test(t, n)
-	})
+// backUpAndChangeTable backs up a table with "rows", and then changes it to "newer rows".
+func backUpAndChangeTable(t *testing.T, n *rig.KubeadmNode) {
+	rig.BackUpOnAllNodes(n.Site, "/opt/volumes")
+	rig.WriteTable(t, n.Machine, volumeDir, "rows")
+	require.NoError(t, ncn.Backup(t.Context(), n.Host()))
+	time.Sleep(time.Minute)
+	rig.WriteTable(t, n.Machine, volumeDir, "newer rows")
 }
 
+// requireRestoreRefused runs a restore, and requires that it leaves the newer rows alone.
 func requireRestoreRefused(n *rig.KubeadmNode, kind lifecycle.Kind) {
 	n.Helper()
 	err := ncn.Restore(n.Context(), n.Host())
@@ -37,6 +35,7 @@ func requireRestoreRefused(n *rig.KubeadmNode, kind lifecycle.Kind) {
 	require.Equal(n, "newer rows", rig.ReadTable(n.Machine, volumeDir))
 }
 
+// requireRestored runs a restore, and requires that the table is back in its saved state.
 func requireRestored(n *rig.KubeadmNode, opts ...ncn.Option) {
 	n.Helper()
 	require.NoError(n, ncn.Restore(n.Context(), n.Host(), opts...))
@@ -44,50 +43,60 @@ func requireRestored(n *rig.KubeadmNode, opts ...ncn.Option) {
 }
 
 func TestRestoreLeavesAVolumeInServiceAlone(t *testing.T) {
-	runWithNewerRows(t, func(t *testing.T, n *rig.KubeadmNode) {
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		backUpAndChangeTable(t, n)
 		require.NoError(t, n.Machine.AddLocalVolume("db", volumeDir))
+
 		requireRestoreRefused(n, lifecycle.Precondition)
 
 		require.NoError(t, ncn.Drain(t.Context(), n.Host()))
 		requireRestored(n)
+
 		require.NoError(t, ncn.Uncordon(t.Context(), n.Host()))
 		requireRestored(n) // a restore that changes nothing needs no drain
 	})
 }
 
 func TestCordonDoesNotFreeAMountedVolume(t *testing.T) {
-	runWithNewerRows(t, func(t *testing.T, n *rig.KubeadmNode) {
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		backUpAndChangeTable(t, n)
 		require.NoError(t, n.Machine.AddLocalVolume("db", volumeDir))
 		k := n.Cluster.Kubernetes()
 		k.AddPod(kube.Pod{Meta: kube.Meta{Namespace: "default", Name: "db"}, Node: n.Node, Claims: []string{"db"}})
 		k.Cordon(n.Node, "admin")
+
 		requireRestoreRefused(n, lifecycle.Precondition)
 	})
 }
 
 func TestRestoreUnderADaemonSetNeedsConsent(t *testing.T) {
-	runWithNewerRows(t, func(t *testing.T, n *rig.KubeadmNode) {
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		backUpAndChangeTable(t, n)
 		n.Cluster.Kubernetes().AddWorkload(memkube.Workload{
 			Kind: "DaemonSet", Namespace: "shop", Name: "db", HostPaths: []string{volumeDir},
 		})
 		time.Sleep(time.Minute)
 		require.NoError(t, ncn.Drain(t.Context(), n.Host()))
+
 		requireRestoreRefused(n, lifecycle.Precondition)
 		requireRestored(n, ncn.Accept("in-use", rig.Reason))
 	})
 }
 
 func TestRestoreOutsideVolumesNeedsNoDrain(t *testing.T) {
-	runWithNewerRows(t, func(t *testing.T, n *rig.KubeadmNode) {
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		backUpAndChangeTable(t, n)
 		rig.AddVolumeWithTable(t, n.Machine, "other", "/opt/volumes2")
 		n.Cluster.Kubernetes().AddPod(kube.Pod{
 			Meta: kube.Meta{Namespace: "default", Name: "agent"}, Node: n.Node,
 			Claims: []string{"other"}, HostPaths: []string{"/"},
 		})
+
 		requireRestored(n)
 	})
 }
 
+// hiddenPods is a Kubernetes API that denies listing pods.
 type hiddenPods struct{ kube.API }
 
 func (hiddenPods) Pods(context.Context, kube.PodQuery) (kube.PodList, error) {
@@ -95,43 +104,49 @@ func (hiddenPods) Pods(context.Context, kube.PodQuery) (kube.PodList, error) {
 }
 
 func TestRestoreNeedsConsentIfPodsCannotBeListed(t *testing.T) {
-	runWithNewerRows(t, func(t *testing.T, n *rig.KubeadmNode) {
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		backUpAndChangeTable(t, n)
 		n.Site.Kube = hiddenPods{n.Site.Kube}
+
 		requireRestoreRefused(n, lifecycle.Denied)
 		requireRestored(n, ncn.Accept("in-use", rig.Reason))
 	})
 }
 
 func TestContinuedRebuildLeavesAVolumeInServiceAlone(t *testing.T) {
-	for name, resolve := range map[string]func(p *rig.NodeFixture, id string) error{
-		"drain": func(p *rig.NodeFixture, id string) error {
-			p.MustRunOps(ncn.Drain)
-			return p.ContinueJob(p.Jobs(), id)
+	tests := map[string]func(n *rig.NodeFixture, id string) error{
+		"drain": func(n *rig.NodeFixture, id string) error {
+			n.MustRunOps(ncn.Drain)
+			return n.ContinueJob(n.Jobs(), id)
 		},
-		"accept": func(p *rig.NodeFixture, id string) error {
-			spec := rig.RebuildSpec(p.Name).WithConsent(rig.ConsentToLosses(p.Name, "in-use"))
-			require.NoError(p.T, p.Jobs().Update(p.T.Context(), id, spec))
-			return p.Jobs().Execute(p.T.Context(), id)
+		"accept": func(n *rig.NodeFixture, id string) error {
+			spec := rig.RebuildSpec(n.Name).WithConsent(rig.ConsentToLosses(n.Name, "in-use"))
+			require.NoError(n.T, n.Jobs().Update(n.T.Context(), id, spec))
+			return n.Jobs().Execute(n.T.Context(), id)
 		},
-	} {
+	}
+
+	for name, resolve := range tests {
 		t.Run(name, func(t *testing.T) {
-			rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *rig.NodeFixture) {
-				rig.BackUpOnAllNodes(p.Site, volumeDir)
-				rig.WriteTable(t, p.Machine, volumeDir, "rows")
-				jobs, id := p.FailJobAt("restore", rig.RebuildSpec(p.Name))
+			rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
+				rig.BackUpOnAllNodes(n.Site, volumeDir)
+				rig.WriteTable(t, n.Machine, volumeDir, "rows")
+				jobs, id := n.FailJobAt("restore", rig.RebuildSpec(n.Name))
 				time.Sleep(time.Hour)
-				p.Kubernetes().ChangeNode(p.Name, func(n *kube.Node) { n.Unschedulable = false })
-				p.Kubernetes().AddWorkload(memkube.Workload{
-					Kind: "StatefulSet", Namespace: "shop", Name: "db", Replicas: 1, On: []string{p.Name},
+
+				// An administrator uncordons the unrestored node, and a pod mounts the volume.
+				n.Kubernetes().ChangeNode(n.Name, func(node *kube.Node) { node.Unschedulable = false })
+				n.Kubernetes().AddWorkload(memkube.Workload{
+					Kind: "StatefulSet", Namespace: "shop", Name: "db", Replicas: 1, On: []string{n.Name},
 					HostPaths: []string{volumeDir},
 				})
 				time.Sleep(time.Minute)
 
-				require.ErrorContains(t, p.ContinueJob(jobs, id), "shop/db")
-				require.Empty(t, rig.ReadTable(p.Machine, volumeDir))
+				require.ErrorContains(t, n.ContinueJob(jobs, id), "shop/db")
+				require.Empty(t, rig.ReadTable(n.Machine, volumeDir))
 
-				require.NoError(t, resolve(p, id))
-				require.Equal(t, "rows", rig.ReadTable(p.Machine, volumeDir))
+				require.NoError(t, resolve(n, id))
+				require.Equal(t, "rows", rig.ReadTable(n.Machine, volumeDir))
 			})
 		})
 	}

@@ -13,16 +13,19 @@ import (
 func TestGlobPatternInABackupPathIsRejected(t *testing.T) {
 	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		for _, pattern := range []string{"/etc/*.key", "/etc/key?", "/srv/[ab]/data"} {
+			// In the spec only.
 			spec := n.Spec()
 			spec.Paths = []string{pattern}
 			rig.BackUpOnAllNodes(n.Site)
 			require.ErrorIs(t, rig.NewJobService(n.Site).Run(t.Context(), spec), lifecycle.Invalid)
 
+			// In the site's settings.
 			rig.BackUpOnAllNodes(n.Site, pattern)
 			require.ErrorIs(t, n.Site.Check(), lifecycle.Invalid)
 			require.ErrorIs(t, ncn.Backup(t.Context(), n.Host()), lifecycle.Invalid)
 			require.ErrorIs(t, n.Rebuild(), lifecycle.Invalid)
 		}
+
 		n.RequireOldSystem()
 	})
 }
@@ -31,6 +34,7 @@ func TestBackupPathThatNamesNoFileIsNoticedBeforeTheErasing(t *testing.T) {
 	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		n.PutText("/etc/site/key", "secret")
 		rig.BackUpOnAllNodes(n.Site, "/etc/site/", "/etc/site/key", "/etc/typo")
+
 		for _, op := range []ncn.Op{ncn.OpBackup, ncn.OpRebuild} {
 			spec := ncn.Spec{Op: op, Hosts: []string{n.Node}, Role: ncn.Worker, Paths: []string{"opt/x/", "etc/typo"}}
 			nodePreview := n.PreviewDetails(spec)
@@ -47,7 +51,7 @@ func TestPathThatADeadNodeNeverBackedUpIsMissing(t *testing.T) {
 	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		n.PutText("/etc/site/key", "secret")
 		n.PutText("/etc/wireguard/key", "secret")
-		rig.BackUpOnAllNodes(n.Site, "/etc/site", "/etc/wiregaurd")
+		rig.BackUpOnAllNodes(n.Site, "/etc/site", "/etc/wiregaurd") // a typo, corrected too late
 		spec := n.PrepareDeadNode()
 
 		rig.BackUpOnAllNodes(n.Site, "/etc/site/key", "/etc/wireguard", rig.OwnFile)

@@ -19,46 +19,51 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// A restore that broke off can leave files with all of their content that are not as they were: tar
-// sets the modes of directories last, and has empty files in place of links until then. The next
-// restore does not take that for done.
+// An interrupted restore can leave files with the right contents but the wrong metadata: tar sets
+// directory modes last, and uses empty files as placeholders for links. The next restore must not
+// consider such files restored.
 func TestRestoreRepairsAllFiles(t *testing.T) {
 	const osd = "/var/lib/ceph/osd"
-	for name, tt := range map[string]struct {
+	tests := map[string]struct {
 		path   string
 		change func(f *fakes.File)
 	}{
-		"content":                 {osd + "/keyring", func(f *fakes.File) { f.Data = []byte("other") }},
-		"mode":                    {osd + "/keyring", func(f *fakes.File) { f.Mode = 0o644 }},
-		"owner":                   {osd + "/keyring", func(f *fakes.File) { f.UID = 0 }},
-		"group":                   {osd + "/keyring", func(f *fakes.File) { f.GID = 0 }},
-		"where a link leads":      {osd + "/block", func(f *fakes.File) { f.Link = "/dev/sda" }},
-		"a file for a link":       {osd + "/block", func(f *fakes.File) { *f = fakes.File{} }},
-		"the mode of a directory": {osd, func(f *fakes.File) { f.Mode = fs.ModeDir | 0o700 }},
-		"a directory's owner":     {osd, func(f *fakes.File) { f.UID = 0 }},
-	} {
+		"content":                 {path: osd + "/keyring", change: func(f *fakes.File) { f.Data = []byte("other") }},
+		"mode":                    {path: osd + "/keyring", change: func(f *fakes.File) { f.Mode = 0o644 }},
+		"owner":                   {path: osd + "/keyring", change: func(f *fakes.File) { f.UID = 0 }},
+		"group":                   {path: osd + "/keyring", change: func(f *fakes.File) { f.GID = 0 }},
+		"where a link leads":      {path: osd + "/block", change: func(f *fakes.File) { f.Link = "/dev/sda" }},
+		"a file for a link":       {path: osd + "/block", change: func(f *fakes.File) { *f = fakes.File{} }},
+		"the mode of a directory": {path: osd, change: func(f *fakes.File) { f.Mode = fs.ModeDir | 0o700 }},
+		"a directory's owner":     {path: osd, change: func(f *fakes.File) { f.UID = 0 }},
+	}
+
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				cluster := fakes.NewCluster(t, fakes.Layout{Storage: 1})
-				host, m := cluster.Site().Host("ncn-s001"), cluster.Machine("ncn-s001")
-				writeNodeFiles(t, m, fileContents{
+				host := cluster.Site().Host("ncn-s001")
+				machine := cluster.Machine("ncn-s001")
+				writeNodeFiles(t, machine, fileContents{
 					"etc/ceph/ceph.conf": "[global]\n", osd[1:] + "/keyring": "k",
 					osd[1:] + "/block": "-> /dev/ceph/osd",
 				})
-				require.NoError(t, m.PutFile(osd,
-					fakes.File{Mode: fs.ModeDir | 0o750, UID: 167, GID: 167, ModTime: time.Now()}))
+				require.NoError(t, machine.PutFile(osd,
+					fakes.File{Mode: fs.ModeDir | 0o750, UID: cephUID, GID: cephUID, ModTime: time.Now()}))
 				require.NoError(t, ncn.Backup(t.Context(), host))
-				m.SetServiceEnabled("ceph.target", false)
-				was, err := fakeaccess.MachineOf(m).Lstat(tt.path)
+				machine.SetServiceEnabled("ceph.target", false)
+				before, err := fakeaccess.MachineOf(machine).Lstat(tt.path)
 				require.NoError(t, err)
 
-				changed := was
+				changed := before
 				tt.change(&changed)
-				require.NoError(t, m.PutFile(tt.path, changed))
+				require.NoError(t, machine.PutFile(tt.path, changed))
+
 				require.NoError(t, ncn.Restore(t.Context(), host))
-				is, err := fakeaccess.MachineOf(m).Lstat(tt.path)
+
+				after, err := fakeaccess.MachineOf(machine).Lstat(tt.path)
 				require.NoError(t, err)
-				require.Empty(t, cmp.Diff(was, is, cmpopts.IgnoreFields(fakes.File{}, "ModTime")))
+				require.Empty(t, cmp.Diff(before, after, cmpopts.IgnoreFields(fakes.File{}, "ModTime")))
 			})
 		})
 	}
@@ -68,23 +73,26 @@ func TestRestoreRepairsAllFiles(t *testing.T) {
 func TestRestoreReportsChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-		site, m := cluster.Site(), cluster.Machine("ncn-w001")
-		var told []string
+		site := cluster.Site()
+		machine := cluster.Machine("ncn-w001")
+		var messages []string
 		site.Observer = func(e lifecycle.Event) {
 			if e.Type == lifecycle.EventWait {
-				told = append(told, e.Detail)
+				messages = append(messages, e.Detail)
 			}
 		}
-		writeNodeFiles(t, m, fileContents{
+		writeNodeFiles(t, machine, fileContents{
 			"root/.ssh/a": "a", "root/.ssh/b": "b", "root/.ssh/c": "c", "root/.ssh/d": "-> a",
 		})
 		require.NoError(t, ncn.Backup(t.Context(), site.Host("ncn-w001")))
+
 		require.NoError(t, ncn.Restore(t.Context(), site.Host("ncn-w001")))
-		require.Empty(t, told)
-		require.NoError(t, m.Remove("/root/.ssh/a"))
-		require.NoError(t, m.WriteFile("/root/.ssh/b", fakes.File{Data: []byte("other"), Mode: 0o600}))
+		require.Empty(t, messages)
+
+		require.NoError(t, machine.Remove("/root/.ssh/a"))
+		require.NoError(t, machine.WriteFile("/root/.ssh/b", fakes.File{Data: []byte("other"), Mode: 0o600}))
 		require.NoError(t, ncn.Restore(t.Context(), site.Host("ncn-w001")))
-		require.Equal(t, []string{"the files of ncn-w001: added: 1, replaced: 1, the same: 1"}, told)
+		require.Equal(t, []string{"the files of ncn-w001: added: 1, replaced: 1, the same: 1"}, messages)
 	})
 }
 
@@ -92,23 +100,31 @@ func TestRestoreReportsChanges(t *testing.T) {
 func TestRestoreKeepsDirectories(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-		host, m := cluster.Site().Host("ncn-w001"), cluster.Machine("ncn-w001")
-		writeNodeFiles(t, m, fileContents{"root/.ssh/a": "a", "root/.ssh/config": "old", "root/.ssh/link": "-> a"})
+		host := cluster.Site().Host("ncn-w001")
+		machine := cluster.Machine("ncn-w001")
+		writeNodeFiles(t, machine, fileContents{
+			"root/.ssh/a": "a", "root/.ssh/config": "old", "root/.ssh/link": "-> a",
+		})
 		require.NoError(t, ncn.Backup(t.Context(), host))
-		require.NoError(t, m.WriteFile("/root/.ssh/a", fakes.File{Data: []byte("other"), Mode: 0o600}))
+		require.NoError(t, machine.WriteFile("/root/.ssh/a", fakes.File{Data: []byte("other"), Mode: 0o600}))
+
 		for _, name := range []string{"/root/.ssh/config", "/root/.ssh/link"} {
-			require.NoError(t, m.Remove(name))
-			require.NoError(t, fakeaccess.MachineOf(m).Mkdir(name, 0o700))
-			require.NoError(t, m.WriteFile(name+"/new", fakes.File{Mode: 0o600}))
-			was := m.ListPathsUnder("/root")
+			require.NoError(t, machine.Remove(name))
+			require.NoError(t, fakeaccess.MachineOf(machine).Mkdir(name, 0o700))
+			require.NoError(t, machine.WriteFile(name+"/new", fakes.File{Mode: 0o600}))
+			before := machine.ListPathsUnder("/root")
+
 			err := ncn.Restore(t.Context(), host)
+
 			require.ErrorIs(t, err, lifecycle.Incomplete)
 			require.ErrorContains(t, err, "nothing was changed: "+name+" is a directory, but the backup has a ")
-			require.Equal(t, was, m.ListPathsUnder("/root"))
+			require.Equal(t, before, machine.ListPathsUnder("/root"))
 			require.Equal(t, "other", rig.ReadFile(t, cluster, "/root/.ssh/a"))
-			require.NoError(t, m.Remove(name+"/new"))
-			require.NoError(t, m.Remove(name))
+
+			require.NoError(t, machine.Remove(name+"/new"))
+			require.NoError(t, machine.Remove(name))
 		}
+
 		require.NoError(t, ncn.Restore(t.Context(), host))
 	})
 }
@@ -122,6 +138,7 @@ func TestRestoreTakesTheNodesOwnBackup(t *testing.T) {
 		require.NoError(t, ncn.Backup(t.Context(), site.Host("ncn-w002")))
 		theirs, err := backup.Latest(t.Context(), site.Backups, "ncn-w002")
 		require.NoError(t, err)
+
 		for _, prefix := range []string{theirs.Prefix, strings.Replace(theirs.Prefix, "w002", "w001", 1), "x"} {
 			err = ncn.Restore(t.Context(), site.Host("ncn-w001"), ncn.FromBackup(prefix))
 			require.ErrorIs(t, err, lifecycle.NotFound)
@@ -129,6 +146,7 @@ func TestRestoreTakesTheNodesOwnBackup(t *testing.T) {
 			require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(err))
 		}
 		require.Contains(t, rig.ReadFile(t, cluster, "/root/.ssh/id_rsa"), "ncn-w001")
+
 		require.NoError(t, ncn.Restore(t.Context(), site.Host("ncn-w002"), ncn.FromBackup(theirs.Prefix)))
 	})
 }

@@ -22,35 +22,40 @@ func TestRetainKeepsTheFilesOfAnErasedNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 2})
 		before := rig.ReadFile(t, cluster, "/root/.ssh/id_rsa")
-		_ = rig.RebuildCanceledAfter(t, cluster, "ncn-w001", ncn.Worker, "")
+		_ = rig.RebuildCanceledAfter(t, cluster, "ncn-w001", ncn.Worker, "") // fails at the restore
 		site := cluster.Site()
 		site.Retention = &backup.RetentionPolicy{KeepLast: 1}
-		backUp := func() int {
+		backUpAndCount := func() int {
 			time.Sleep(time.Minute)
 			require.NoError(t, ncn.Backup(t.Context(), site.Host("ncn-w001")))
 			all, err := backup.List(t.Context(), site.Backups, "ncn-w001")
 			require.NoError(t, err)
 			return len(all)
 		}
-		require.Equal(t, 2, backUp())
+
+		require.Equal(t, 2, backUpAndCount(), "the backup from before the erase is kept too")
+
 		require.NoError(t, ncn.Restore(t.Context(), site.Host("ncn-w001")))
 		require.Equal(t, before, rig.ReadFile(t, cluster, "/root/.ssh/id_rsa"))
-		require.Equal(t, 3, backUp(), "the node is still out of service")
+		require.Equal(t, 3, backUpAndCount(), "the node is still out of service")
 	})
 }
 
 func TestRetainWithAnotherJournalKeepsTheFilesOfAnErasedNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 2})
-		_ = rig.RebuildCanceledAfter(t, cluster, "ncn-w001", ncn.Worker, "")
+		_ = rig.RebuildCanceledAfter(t, cluster, "ncn-w001", ncn.Worker, "") // fails at the restore
 		other := cluster.Site()
 		good, err := backup.Latest(t.Context(), other.Backups, "ncn-w001")
 		require.NoError(t, err)
-		other.Journal, other.Retention = journal.NewMemory(), &backup.RetentionPolicy{KeepLast: 1}
+		other.Journal = journal.NewMemory()
+		other.Retention = &backup.RetentionPolicy{KeepLast: 1}
+
 		for range 2 {
 			time.Sleep(time.Minute)
 			require.NoError(t, ncn.Backup(t.Context(), other.Host("ncn-w001")))
 		}
+
 		_, err = backup.Verify(t.Context(), other.Backups, good.Prefix)
 		require.NoError(t, err)
 	})
@@ -69,14 +74,16 @@ func (s *countingStore) Get(ctx context.Context, key string) (io.ReadCloser, err
 	return s.Store.Get(ctx, key)
 }
 
-// runWithRetention runs a test with the retention policy that the backup guide recommends.
-func runWithRetention(t *testing.T, test func(*testing.T, *rig.KubeadmNode, *countingStore)) {
-	rig.RunOnKubeadmNode(t, "worker1", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
-		store := &countingStore{Store: n.Site.Backups}
-		n.Site.Backups = store
-		n.Site.Retention = &backup.RetentionPolicy{KeepLast: 5, KeepWithin: 720 * time.Hour}
-		test(t, n, store)
-	})
+// countArchiveReads wraps the site's backup store in a countingStore.
+func countArchiveReads(site *ncn.Site) *countingStore {
+	store := &countingStore{Store: site.Backups}
+	site.Backups = store
+	return store
+}
+
+// recommendedRetention returns the policy that the backup guide recommends.
+func recommendedRetention() *backup.RetentionPolicy {
+	return &backup.RetentionPolicy{KeepLast: 5, KeepWithin: rig.Month}
 }
 
 func backUpEveryNightForAMonth(n *rig.KubeadmNode) {
@@ -86,6 +93,7 @@ func backUpEveryNightForAMonth(n *rig.KubeadmNode) {
 	}
 }
 
+// listPrefixes returns the node's backups, newest first.
 func listPrefixes(n *rig.KubeadmNode) (prefixes []string) {
 	all, err := backup.List(n.Context(), n.Site.Backups, n.Node)
 	require.NoError(n, err)
@@ -97,7 +105,9 @@ func listPrefixes(n *rig.KubeadmNode) (prefixes []string) {
 
 // The node is drained during these reads.
 func TestRebuildDoesNotReadEveryRetainedArchive(t *testing.T) {
-	runWithRetention(t, func(t *testing.T, n *rig.KubeadmNode, store *countingStore) {
+	rig.RunOnKubeadmNode(t, "worker1", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		n.Site.Retention = recommendedRetention()
+		store := countArchiveReads(n.Site)
 		backUpEveryNightForAMonth(n)
 		before := listPrefixes(n)
 		time.Sleep(24 * time.Hour)
@@ -111,33 +121,36 @@ func TestRebuildDoesNotReadEveryRetainedArchive(t *testing.T) {
 }
 
 func TestRetentionDoesNotReadArchivesThatItKeepsAnyway(t *testing.T) {
-	runWithRetention(t, func(t *testing.T, n *rig.KubeadmNode, store *countingStore) {
+	rig.RunOnKubeadmNode(t, "worker1", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		n.Site.Retention = recommendedRetention()
+		store := countArchiveReads(n.Site)
 		backUpEveryNightForAMonth(n)
 		time.Sleep(24 * time.Hour)
 		store.archiveReads.Store(0)
 
 		require.NoError(t, ncn.Backup(t.Context(), n.Host()))
 
-		require.Len(t, listPrefixes(n), 31)
+		require.Len(t, listPrefixes(n), 31, "today's, and those of the last 30 days")
 		require.EqualValues(t, 1+5+1, store.archiveReads.Load(), "the new one, the last five, and the removed one")
 	})
 }
 
 func TestLastBackupBeforeAnInstallationIsKept(t *testing.T) {
-	runWithRetention(t, func(t *testing.T, n *rig.KubeadmNode, store *countingStore) {
+	rig.RunOnKubeadmNode(t, "worker1", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		n.Site.Retention = recommendedRetention()
 		require.NoError(t, n.Rebuild())
 		before := listPrefixes(n)[0]
 
 		backUpEveryNightForAMonth(n)
 
-		_, err := backup.Verify(t.Context(), store, before)
+		_, err := backup.Verify(t.Context(), n.Site.Backups, before)
 		require.NoError(t, err)
-		require.Len(t, listPrefixes(n), 31+1)
+		require.Len(t, listPrefixes(n), 31+1, "a month of backups, and the one before the installation")
 	})
 }
 
 func TestOnlyANewInstallationReleasesTheLastBackupBeforeThePreviousOne(t *testing.T) {
-	runWithRetention(t, func(t *testing.T, n *rig.KubeadmNode, _ *countingStore) {
+	rig.RunOnKubeadmNode(t, "worker1", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		n.Site.Retention = &backup.RetentionPolicy{KeepLast: 1}
 		require.NoError(t, n.Rebuild())
 		before := listPrefixes(n)[0]
@@ -161,7 +174,8 @@ func TestOnlyANewInstallationReleasesTheLastBackupBeforeThePreviousOne(t *testin
 }
 
 func TestRetentionWaitsUntilADrainedNodeIsBack(t *testing.T) {
-	runWithRetention(t, func(t *testing.T, n *rig.KubeadmNode, store *countingStore) {
+	rig.RunOnKubeadmNode(t, "worker1", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		store := countArchiveReads(n.Site)
 		n.Site.Retention = &backup.RetentionPolicy{KeepLast: 1}
 		require.NoError(t, ncn.Backup(t.Context(), n.Host()))
 		require.NoError(t, ncn.Drain(t.Context(), n.Host()))

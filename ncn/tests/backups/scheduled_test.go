@@ -28,12 +28,6 @@ func startRedis(t *testing.T, site *ncn.Site, m *fakes.Machine, dir string) *fak
 	return redis
 }
 
-func runWithBusyRedis(t *testing.T, test func(*testing.T, *rig.KubeadmNode, *fakes.Service)) {
-	rig.RunOnKubeadmNode(t, "worker1", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
-		test(t, n, startRedis(t, n.Site, n.Machine, redisDir))
-	})
-}
-
 // takeBackup takes a separate backup, and returns its prefix and the directories that were in use.
 func takeBackup(n *rig.KubeadmNode) (prefix string, inUse []string) {
 	n.Helper()
@@ -47,7 +41,8 @@ func takeBackup(n *rig.KubeadmNode) (prefix string, inUse []string) {
 func TestScheduledBackupRecordsARunningServiceWithoutStoppingIt(t *testing.T) {
 	for name, services := range map[string]map[string]string{"declared": {redisUnit: redisDir}, "undeclared": nil} {
 		t.Run(name, func(t *testing.T) {
-			runWithBusyRedis(t, func(t *testing.T, n *rig.KubeadmNode, redis *fakes.Service) {
+			rig.RunOnKubeadmNode(t, "worker1", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+				redis := startRedis(t, n.Site, n.Machine, redisDir)
 				n.Site.BackupServices = services
 				var result lifecycle.Event
 				n.AfterStep("backup", func(e lifecycle.Event) { result = e })
@@ -80,7 +75,8 @@ func (c duringCopy) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.
 }
 
 func TestServiceThatStartsOrStopsDuringTheCopyCountsAsInUse(t *testing.T) {
-	runWithBusyRedis(t, func(t *testing.T, n *rig.KubeadmNode, redis *fakes.Service) {
+	rig.RunOnKubeadmNode(t, "worker1", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		redis := startRedis(t, n.Site, n.Machine, redisDir)
 		exec := n.Site.Exec
 
 		n.Site.Exec = duringCopy{exec, redis.Stop}
@@ -97,8 +93,9 @@ func TestServiceThatStartsOrStopsDuringTheCopyCountsAsInUse(t *testing.T) {
 }
 
 func TestRestoreOfADirectoryThatWasInUseNeedsConsent(t *testing.T) {
-	runWithBusyRedis(t, func(t *testing.T, n *rig.KubeadmNode, redis *fakes.Service) {
-		redis.Stop()
+	rig.RunOnKubeadmNode(t, "worker1", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		redis := startRedis(t, n.Site, n.Machine, redisDir)
+		redis.Stop() // writes "unsaved" to disk
 		consistent, _ := takeBackup(n)
 		require.NoError(t, redis.Start())
 		takeBackup(n)
@@ -120,11 +117,12 @@ func TestRestoreOfADirectoryThatWasInUseNeedsConsent(t *testing.T) {
 }
 
 func TestRebuildOfAnUnreachableNodeAsksAboutTheCopyBeforeErasing(t *testing.T) {
-	runWithBusyRedis(t, func(t *testing.T, n *rig.KubeadmNode, redis *fakes.Service) {
+	rig.RunOnKubeadmNode(t, "worker1", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		redis := startRedis(t, n.Site, n.Machine, redisDir)
 		spec := n.PrepareDeadNode()
 
 		rig.RequireConsentError(t, n.RunAsJob(spec), redisLoss)
-		require.Equal(t, 1, n.Machine.Generation())
+		require.Equal(t, rig.NeverReinstalled, n.Machine.Generation())
 
 		require.NoError(t, n.FollowAdvice())
 		requireServes(t, redis, "saved")
@@ -132,7 +130,8 @@ func TestRebuildOfAnUnreachableNodeAsksAboutTheCopyBeforeErasing(t *testing.T) {
 }
 
 func TestRebuildFromAChosenBackupAsksAboutTheCopyBeforeErasing(t *testing.T) {
-	runWithBusyRedis(t, func(t *testing.T, n *rig.KubeadmNode, redis *fakes.Service) {
+	rig.RunOnKubeadmNode(t, "worker1", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		redis := startRedis(t, n.Site, n.Machine, redisDir)
 		chosen, _ := takeBackup(n)
 
 		rig.RequireConsentError(t, n.Rebuild(ncn.FromBackup(chosen)), redisLoss)
@@ -144,7 +143,8 @@ func TestRebuildFromAChosenBackupAsksAboutTheCopyBeforeErasing(t *testing.T) {
 }
 
 func TestRebuildOfAReachableNodeDoesNotRelyOnAScheduledBackup(t *testing.T) {
-	runWithBusyRedis(t, func(t *testing.T, n *rig.KubeadmNode, redis *fakes.Service) {
+	rig.RunOnKubeadmNode(t, "worker1", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		redis := startRedis(t, n.Site, n.Machine, redisDir)
 		takeBackup(n)
 
 		require.NoError(t, n.Rebuild())
@@ -153,27 +153,27 @@ func TestRebuildOfAReachableNodeDoesNotRelyOnAScheduledBackup(t *testing.T) {
 	})
 }
 
-// runAfterFailedRebuild runs a test on a node whose rebuild from an inconsistent copy has failed at
-// a step after the installation.
-func runAfterFailedRebuild(t *testing.T, step string, test func(n *rig.NodeFixture, continueJob func() error)) {
-	rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
-		redis := startRedis(t, n.Site, n.Machine, redisDir)
-		n.MustRunOps(ncn.Backup)
-		n.CrashNode()
-		spec := rig.RebuildSpec(n.Name).WithConsent(rig.ConsentToLosses(n.Name, redisLoss))
-		jobs, id := n.FailJobAt(step, spec.WithConsent(rig.ConsentToUnreachable(n.Name)))
+// failRebuildFromInconsistentCopy backs the node up while Redis is running, and crashes it. It
+// returns the ID of a rebuild that has accepted that backup, and has failed at the step.
+func failRebuildFromInconsistentCopy(n *rig.NodeFixture, step string) string {
+	n.MustRunOps(ncn.Backup)
+	n.CrashNode()
 
-		test(n, func() error { return n.ContinueJob(jobs, id) })
-
-		requireServes(t, redis, "saved")
-	})
+	spec := rig.RebuildSpec(n.Name).WithConsent(rig.ConsentToLosses(n.Name, redisLoss))
+	_, id := n.FailJobAt(step, spec.WithConsent(rig.ConsentToUnreachable(n.Name)))
+	return id
 }
 
 func TestContinuedRebuildKeepsItsConsentToAnInconsistentCopy(t *testing.T) {
 	for name, step := range map[string]string{"before the restore": "rejoin", "after it": "wait-healthy"} {
 		t.Run(name, func(t *testing.T) {
-			runAfterFailedRebuild(t, step, func(n *rig.NodeFixture, continueJob func() error) {
-				require.NoError(n.T, continueJob())
+			rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
+				redis := startRedis(t, n.Site, n.Machine, redisDir)
+				id := failRebuildFromInconsistentCopy(n, step)
+
+				require.NoError(t, n.ContinueJob(n.Jobs(), id))
+
+				requireServes(t, redis, "saved")
 			})
 		})
 	}
@@ -182,13 +182,17 @@ func TestContinuedRebuildKeepsItsConsentToAnInconsistentCopy(t *testing.T) {
 func TestAnotherJobNeedsItsOwnConsentToAnInconsistentCopy(t *testing.T) {
 	for name, op := range map[string]rig.Operation{"rebuild": ncn.Rebuild, "restore": ncn.Restore} {
 		t.Run(name, func(t *testing.T) {
-			runAfterFailedRebuild(t, "rejoin", func(n *rig.NodeFixture, _ func() error) {
-				rig.RequireConsentError(n.T, n.RunOp(op), redisLoss)
-				require.Equal(n.T, 2, n.Machine.Generation())
+			rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
+				redis := startRedis(t, n.Site, n.Machine, redisDir)
+				failRebuildFromInconsistentCopy(n, "rejoin")
 
-				source, err := n.Site.FindBackup(n.T.Context(), n.Name)
-				require.NoError(n.T, err)
-				require.NoError(n.T, n.RunOp(op, ncn.FromBackup(source), ncn.Accept(redisLoss, rig.Reason)))
+				rig.RequireConsentError(t, n.RunOp(op), redisLoss)
+				require.Equal(t, rig.ReinstalledOnce, n.Machine.Generation())
+
+				source, err := n.Site.FindBackup(t.Context(), n.Name)
+				require.NoError(t, err)
+				require.NoError(t, n.RunOp(op, ncn.FromBackup(source), ncn.Accept(redisLoss, rig.Reason)))
+				requireServes(t, redis, "saved")
 			})
 		})
 	}
@@ -219,7 +223,8 @@ func TestSeparateRestoreOverwritesAKeptDiskAndSoNeedsConsent(t *testing.T) {
 }
 
 func TestRetentionKeepsTheNewestBackupWithoutDirectoriesInUse(t *testing.T) {
-	runWithBusyRedis(t, func(t *testing.T, n *rig.KubeadmNode, redis *fakes.Service) {
+	rig.RunOnKubeadmNode(t, "worker1", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		redis := startRedis(t, n.Site, n.Machine, redisDir)
 		n.Site.Retention = &backup.RetentionPolicy{KeepLast: 1}
 		redis.Stop()
 		takeBackup(n)
@@ -266,6 +271,7 @@ func TestScheduledBackupHasNoEtcdSnapshot(t *testing.T) {
 		snapshots, err := backup.List(t.Context(), n.Backups(), "etcd")
 		require.NoError(t, err)
 		require.Len(t, snapshots, 2, "the backup neither adds a snapshot nor removes those of the rebuilds")
+
 		err = n.RunOp(ncn.Restore, ncn.FromBackup(snapshots[0].Prefix))
 		require.ErrorIs(t, err, lifecycle.NotFound, "a snapshot is never restored")
 	})

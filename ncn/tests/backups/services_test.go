@@ -24,22 +24,13 @@ const (
 	orders = "1000 orders"
 )
 
-// addDeclaredRedis starts a database with orders, and tells the site to save it.
+// addDeclaredRedis starts a database with orders, and declares it in the site's backup settings.
 func addDeclaredRedis(t *testing.T, site *ncn.Site, m *fakes.Machine, dir string) *fakes.Service {
 	site.BackupPaths = map[lifecycle.Role][]string{ncn.Worker: {dir}, ncn.Master: {dir}, ncn.Storage: {dir}}
 	site.BackupServices = map[string]string{redisUnit: dir}
 	redis := m.AddService(redisUnit, dir)
 	require.NoError(t, redis.SetData(orders))
 	return redis
-}
-
-// runWithRedis runs a subtest on a worker with a declared database.
-func runWithRedis(t *testing.T, name string, test func(*testing.T, *rig.KubeadmNode, *fakes.Service)) {
-	t.Run(name, func(t *testing.T) {
-		rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
-			test(t, n, addDeclaredRedis(t, n.Site, n.Machine, redisDir))
-		})
-	})
 }
 
 func requireServes(t *testing.T, redis *fakes.Service, want string) {
@@ -60,9 +51,10 @@ func requireRefusedBeforeTheDrain(t *testing.T, n *rig.KubeadmNode, err error) {
 	require.ErrorIs(t, err, lifecycle.Precondition)
 	require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(err))
 	require.Zero(t, rig.CountCalls(n.Cluster, fakes.KubeEvict, ""))
-	n.RequireInService(1)
+	n.RequireInService(rig.NeverReinstalled)
 }
 
+// listReplacedDirs returns the Redis directories that a restore has moved aside.
 func listReplacedDirs(m *fakes.Machine) []string {
 	return slices.DeleteFunc(m.ListPathsUnder("/var/lib"), func(name string) bool {
 		return path.Dir(name) != "/var/lib" || !strings.HasPrefix(name, redisDir+".replaced-")
@@ -76,10 +68,11 @@ func TestDeclaredServiceReturnsWithItsData(t *testing.T) {
 
 			require.NoError(t, n.Rebuild())
 
-			n.RequireInService(2)
+			n.RequireInService(rig.ReinstalledOnce)
 			requireServes(t, redis, orders)
 		})
 	})
+
 	t.Run("CSM", func(t *testing.T) {
 		rig.RunOnNodes(t, rig.NodeOfEachRole(), func(t *testing.T, n *rig.NodeFixture) {
 			redis := addDeclaredRedis(t, n.Site, n.Machine, redisDir)
@@ -89,20 +82,22 @@ func TestDeclaredServiceReturnsWithItsData(t *testing.T) {
 			requireServes(t, redis, orders)
 		})
 	})
+
 	t.Run("separate operations", func(t *testing.T) {
 		rig.RunOnNodes(t, rig.NodeOfEachRole(), func(t *testing.T, n *rig.NodeFixture) {
 			redis := addDeclaredRedis(t, n.Site, n.Machine, redisDir)
 
 			n.RunAll(n.Name, n.FlowOf(n.Name)...)
 
-			require.Equal(t, 2, n.Machine.Generation())
+			require.Equal(t, rig.ReinstalledOnce, n.Machine.Generation())
 			requireServes(t, redis, orders)
 		})
 	})
 }
 
 func TestDeadNodeGetsItsServiceBack(t *testing.T) {
-	runWithRedis(t, "from a backup without it running", func(t *testing.T, n *rig.KubeadmNode, redis *fakes.Service) {
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		redis := addDeclaredRedis(t, n.Site, n.Machine, redisDir)
 		redis.Stop()
 		require.NoError(t, ncn.Backup(t.Context(), n.Host()))
 		n.Die()
@@ -143,41 +138,60 @@ func TestKeptDiskIsNotMountedOverAnUndeclaredService(t *testing.T) {
 }
 
 func TestUndeclaredServiceBlocksTheRebuild(t *testing.T) {
-	runWithRedis(t, "refused with the entry to add", func(t *testing.T, n *rig.KubeadmNode, redis *fakes.Service) {
-		n.Site.BackupServices = nil
+	t.Run("refused with the entry to add", func(t *testing.T) {
+		rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+			redis := addDeclaredRedis(t, n.Site, n.Machine, redisDir)
+			n.Site.BackupServices = nil
 
-		err := n.Rebuild()
+			err := n.Rebuild()
 
-		requireRefusedBeforeTheDrain(t, n, err)
-		require.ErrorContains(t, err, "{redis-server.service: /var/lib/redis}")
-		requireServes(t, redis, orders)
+			requireRefusedBeforeTheDrain(t, n, err)
+			require.ErrorContains(t, err, "{redis-server.service: /var/lib/redis}")
+			requireServes(t, redis, orders)
+		})
 	})
-	runWithRedis(t, "waived", func(t *testing.T, n *rig.KubeadmNode, _ *fakes.Service) {
-		n.Site.BackupServices = nil
 
-		require.NoError(t, n.Rebuild(ncn.Waive("service:redis-server", "only a cache")))
+	t.Run("waived", func(t *testing.T) {
+		rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+			addDeclaredRedis(t, n.Site, n.Machine, redisDir)
+			n.Site.BackupServices = nil
 
-		n.RequireInService(2)
+			require.NoError(t, n.Rebuild(ncn.Waive("service:redis-server", "only a cache")))
+
+			n.RequireInService(rig.ReinstalledOnce)
+		})
 	})
-	runWithRedis(t, "waiver for another unit", func(t *testing.T, n *rig.KubeadmNode, _ *fakes.Service) {
-		n.Site.BackupServices = nil
 
-		requireRefusedBeforeTheDrain(t, n, n.Rebuild(ncn.Waive("service:nginx", "only logs")))
+	t.Run("waiver for another unit", func(t *testing.T) {
+		rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+			addDeclaredRedis(t, n.Site, n.Machine, redisDir)
+			n.Site.BackupServices = nil
+
+			requireRefusedBeforeTheDrain(t, n, n.Rebuild(ncn.Waive("service:nginx", "only logs")))
+		})
 	})
-	runWithRedis(t, "another unit is declared", func(t *testing.T, n *rig.KubeadmNode, _ *fakes.Service) {
-		n.Machine.AddService("nginx", "/var/cache/nginx")
-		n.Site.BackupServices = map[string]string{"nginx": redisDir}
 
-		requireRefusedBeforeTheDrain(t, n, n.Rebuild())
+	t.Run("another unit is declared", func(t *testing.T) {
+		rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+			addDeclaredRedis(t, n.Site, n.Machine, redisDir)
+			n.Machine.AddService("nginx", "/var/cache/nginx")
+			n.Site.BackupServices = map[string]string{"nginx": redisDir}
+
+			requireRefusedBeforeTheDrain(t, n, n.Rebuild())
+		})
 	})
-	runWithRedis(t, "started during the drain", func(t *testing.T, n *rig.KubeadmNode, redis *fakes.Service) {
-		n.Site.BackupServices = nil
-		redis.Stop()
-		n.AfterStep("drain", func(lifecycle.Event) { require.NoError(t, redis.Start()) })
 
-		require.Error(t, n.Rebuild())
+	t.Run("started during the drain", func(t *testing.T) {
+		rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+			redis := addDeclaredRedis(t, n.Site, n.Machine, redisDir)
+			n.Site.BackupServices = nil
+			redis.Stop()
+			n.AfterStep("drain", func(lifecycle.Event) { require.NoError(t, redis.Start()) })
 
-		n.RequireInService(1)
+			require.Error(t, n.Rebuild())
+
+			n.RequireInService(rig.NeverReinstalled)
+		})
 	})
 }
 
@@ -201,7 +215,7 @@ func TestEntryForAnotherNodeIsIgnored(t *testing.T) {
 }
 
 func TestServiceThatCannotBeRestoredIsRefusedBeforeTheDrain(t *testing.T) {
-	for name, arrange := range map[string]func(*rig.KubeadmNode){
+	tests := map[string]func(*rig.KubeadmNode){
 		"misspelled unit": func(n *rig.KubeadmNode) {
 			n.Site.BackupServices = map[string]string{"redis-sever": redisDir}
 		},
@@ -214,33 +228,48 @@ func TestServiceThatCannotBeRestoredIsRefusedBeforeTheDrain(t *testing.T) {
 			n.Site.BackupPaths[ncn.Worker] = []string{"/opt/redis", redisDir}
 			n.Site.BackupServices[redisUnit] = "/opt/redis"
 		},
-	} {
-		runWithRedis(t, name, func(t *testing.T, n *rig.KubeadmNode, redis *fakes.Service) {
-			redis.Stop()
-			arrange(n)
+	}
 
-			err := n.Rebuild()
+	for name, arrange := range tests {
+		t.Run(name, func(t *testing.T) {
+			rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+				redis := addDeclaredRedis(t, n.Site, n.Machine, redisDir)
+				redis.Stop()
+				arrange(n)
 
-			requireRefusedBeforeTheDrain(t, n, err)
-			option := new(lifecycle.OptionError)
-			require.ErrorAs(t, err, &option)
-			require.Contains(t, option.Options, "Site.BackupServices")
+				err := n.Rebuild()
+
+				requireRefusedBeforeTheDrain(t, n, err)
+				option := new(lifecycle.OptionError)
+				require.ErrorAs(t, err, &option)
+				require.Contains(t, option.Options, "Site.BackupServices")
+			})
 		})
 	}
 }
 
 func TestServiceDataThatTheScanWouldMissIsALoss(t *testing.T) {
-	runWithRedis(t, "only in memory, and the scan is off", func(t *testing.T, n *rig.KubeadmNode, _ *fakes.Service) {
-		n.Site.BackupPaths, n.Site.DisposablePaths = nil, []string{"/"}
+	t.Run("only in memory, and the scan is off", func(t *testing.T) {
+		rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+			addDeclaredRedis(t, n.Site, n.Machine, redisDir)
+			n.Site.BackupPaths = nil
+			n.Site.DisposablePaths = []string{"/"}
 
-		rig.RequireConsentError(t, n.Rebuild(ncn.Waive("service:redis-server", "only a log")), "data:"+redisDir)
+			rig.RequireConsentError(t, n.Rebuild(ncn.Waive("service:redis-server", "only a log")), "data:"+redisDir)
+		})
 	})
-	runWithRedis(t, "partly saved, and the scan is off", func(t *testing.T, n *rig.KubeadmNode, _ *fakes.Service) {
-		n.PutText(redisDir+"/conf/users.acl", "user default on")
-		n.Site.BackupPaths[ncn.Worker], n.Site.DisposablePaths = []string{redisDir + "/conf"}, []string{"/"}
 
-		rig.RequireConsentError(t, n.Rebuild(), "data:"+redisDir)
+	t.Run("partly saved, and the scan is off", func(t *testing.T) {
+		rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+			addDeclaredRedis(t, n.Site, n.Machine, redisDir)
+			n.PutText(redisDir+"/conf/users.acl", "user default on")
+			n.Site.BackupPaths[ncn.Worker] = []string{redisDir + "/conf"}
+			n.Site.DisposablePaths = []string{"/"}
+
+			rig.RequireConsentError(t, n.Rebuild(), "data:"+redisDir)
+		})
 	})
+
 	t.Run("disposable by default", func(t *testing.T) {
 		rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 			addDeclaredRedis(t, n.Site, n.Machine, "/var/cache/redis").Stop()
@@ -253,35 +282,44 @@ func TestServiceDataThatTheScanWouldMissIsALoss(t *testing.T) {
 }
 
 func TestInvalidServiceEntryIsRejected(t *testing.T) {
-	for name, entry := range map[string]map[string]string{
+	tests := map[string]map[string]string{
 		"relative directory": {"redis": "var/lib/redis"},
 		"wildcard":           {"redis": "/var/lib/redis*"},
 		"shared directory":   {"redis": "/var/lib/"},
 		"template":           {"postgresql@.service": "/var/lib/postgresql"},
 		"option":             {"--all": "/var/lib/redis"},
 		"empty unit":         {"": "/var/lib/redis"},
-	} {
-		runWithRedis(t, name, func(t *testing.T, n *rig.KubeadmNode, _ *fakes.Service) {
-			n.Site.BackupServices = entry
+	}
 
-			require.ErrorIs(t, n.Site.Check(), lifecycle.Invalid)
-			require.ErrorIs(t, n.Rebuild(), lifecycle.Invalid)
+	for name, entry := range tests {
+		t.Run(name, func(t *testing.T) {
+			rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+				addDeclaredRedis(t, n.Site, n.Machine, redisDir)
+				n.Site.BackupServices = entry
+
+				require.ErrorIs(t, n.Site.Check(), lifecycle.Invalid)
+				require.ErrorIs(t, n.Rebuild(), lifecycle.Invalid)
+			})
 		})
 	}
 }
 
 func TestAbandonedRebuildStartsTheServiceAgain(t *testing.T) {
 	for _, step := range []string{"stop-for-backup", "backup", "permit", "power-off"} {
-		runWithRedis(t, "canceled after "+step, func(t *testing.T, n *rig.KubeadmNode, redis *fakes.Service) {
-			n.CancelAfter(step)
+		t.Run("canceled after "+step, func(t *testing.T) {
+			rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+				redis := addDeclaredRedis(t, n.Site, n.Machine, redisDir)
+				n.CancelAfter(step)
 
-			require.ErrorIs(t, n.Rebuild(), lifecycle.Canceled)
+				require.ErrorIs(t, n.Rebuild(), lifecycle.Canceled)
 
-			require.Equal(t, 1, n.Machine.Generation())
-			require.Equal(t, step == "power-off", rig.IsCordoned(n.Cluster, n.Node), "only a restart needs checks")
-			requireServes(t, redis, orders)
+				require.Equal(t, rig.NeverReinstalled, n.Machine.Generation())
+				require.Equal(t, step == "power-off", rig.IsCordoned(n.Cluster, n.Node), "only a restart needs checks")
+				requireServes(t, redis, orders)
+			})
 		})
 	}
+
 	t.Run("failed backup on CSM", func(t *testing.T) {
 		rig.RunOnNodes(t, rig.NodeOfEachRole(), func(t *testing.T, n *rig.NodeFixture) {
 			redis := addDeclaredRedis(t, n.Site, n.Machine, redisDir)
@@ -292,18 +330,23 @@ func TestAbandonedRebuildStartsTheServiceAgain(t *testing.T) {
 			requireServes(t, redis, orders)
 		})
 	})
-	runWithRedis(t, "it was not running", func(t *testing.T, n *rig.KubeadmNode, redis *fakes.Service) {
-		redis.Stop()
-		n.CancelAfter("backup")
 
-		require.ErrorIs(t, n.Rebuild(), lifecycle.Canceled)
+	t.Run("it was not running", func(t *testing.T) {
+		rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+			redis := addDeclaredRedis(t, n.Site, n.Machine, redisDir)
+			redis.Stop()
+			n.CancelAfter("backup")
 
-		requireStopped(t, redis)
+			require.ErrorIs(t, n.Rebuild(), lifecycle.Canceled)
+
+			requireStopped(t, redis)
+		})
 	})
 }
 
 func TestServiceDoesNotStayStoppedForALongOutageOfTheAPIServer(t *testing.T) {
-	runWithRedis(t, "after the stop", func(t *testing.T, n *rig.KubeadmNode, redis *fakes.Service) {
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		redis := addDeclaredRedis(t, n.Site, n.Machine, redisDir)
 		var ranAfterAnHour atomic.Bool
 		n.AfterStep("stop-for-backup", func(lifecycle.Event) {
 			end := time.Now().Add(2 * time.Hour)
@@ -323,12 +366,14 @@ func TestServiceDoesNotStayStoppedForALongOutageOfTheAPIServer(t *testing.T) {
 
 		time.Sleep(time.Hour)
 		require.True(t, ranAfterAnHour.Load())
-		require.Equal(t, 1, n.Machine.Generation())
+		require.Equal(t, rig.NeverReinstalled, n.Machine.Generation())
 	})
 }
 
 func TestNodeStaysOutOfServiceIfItsServiceDoesNotStartAgain(t *testing.T) {
-	runWithRedis(t, "damaged data", func(t *testing.T, n *rig.KubeadmNode, redis *fakes.Service) {
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		redis := addDeclaredRedis(t, n.Site, n.Machine, redisDir)
+		// Redis cannot start with a damaged dump.
 		n.AfterStep("backup", func(lifecycle.Event) { n.PutText(redisDir+"/dump.rdb", "garbage") })
 
 		require.Error(t, n.Rebuild(), "the file has changed since the backup")
@@ -338,26 +383,28 @@ func TestNodeStaysOutOfServiceIfItsServiceDoesNotStartAgain(t *testing.T) {
 		require.NoError(t, n.Machine.Remove(redisDir+"/dump.rdb"))
 		require.NoError(t, redis.Start())
 		require.NoError(t, ncn.Unlock(t.Context(), n.Host()))
-		n.RequireInService(1)
+		n.RequireInService(rig.NeverReinstalled)
 	})
 }
 
 func TestServiceThatIsStartedAfterItsBackupKeepsTheNodeIntact(t *testing.T) {
-	runWithRedis(t, "by a watchdog", func(t *testing.T, n *rig.KubeadmNode, redis *fakes.Service) {
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		redis := addDeclaredRedis(t, n.Site, n.Machine, redisDir)
 		n.AfterStep("backup", func(lifecycle.Event) {
-			require.NoError(t, redis.Start())
+			require.NoError(t, redis.Start()) // as a watchdog would
 			require.NoError(t, redis.SetData("1001 orders"))
 		})
 
 		require.Error(t, n.Rebuild())
 
-		n.RequireInService(1)
+		n.RequireInService(rig.NeverReinstalled)
 		requireServes(t, redis, "1001 orders")
 	})
 }
 
 func TestServiceStaysStoppedAfterAFailedRestore(t *testing.T) {
-	runWithRedis(t, "until the job is continued", func(t *testing.T, n *rig.KubeadmNode, redis *fakes.Service) {
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		redis := addDeclaredRedis(t, n.Site, n.Machine, redisDir)
 		n.Cluster.OnCall(func(c fakes.Call) error {
 			if c.Name == "ncn.restore" {
 				return lifecycle.Denied
@@ -375,28 +422,36 @@ func TestServiceStaysStoppedAfterAFailedRestore(t *testing.T) {
 }
 
 func TestImageWithoutTheServiceFailsTheCheck(t *testing.T) {
-	runWithRedis(t, "waived", func(t *testing.T, n *rig.KubeadmNode, redis *fakes.Service) {
-		redis.RemoveFromImage()
+	t.Run("waived", func(t *testing.T) {
+		rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+			redis := addDeclaredRedis(t, n.Site, n.Machine, redisDir)
+			redis.RemoveFromImage()
 
-		rig.RequireFailedCheck(t, n.StartJob(), "host-services")
+			rig.RequireFailedCheck(t, n.StartJob(), "host-services")
 
-		require.True(t, rig.IsCordoned(n.Cluster, n.Node))
-		dump, err := n.Machine.ReadFile(redisDir + "/dump.rdb")
-		require.NoError(t, err)
-		require.Contains(t, string(dump), orders)
-		rig.RequireFailedCheck(t, n.ContinueJob(), "host-services")
+			require.True(t, rig.IsCordoned(n.Cluster, n.Node))
+			dump, err := n.Machine.ReadFile(redisDir + "/dump.rdb")
+			require.NoError(t, err)
+			require.Contains(t, string(dump), orders)
+			rig.RequireFailedCheck(t, n.ContinueJob(), "host-services")
 
-		spec := n.Spec()
-		spec.Waive = ncn.Waivers{"host-services": "Redis has moved"}
-		require.NoError(t, n.UpdateJob(spec))
-		n.RequireInService(2)
+			spec := n.Spec()
+			spec.Waive = ncn.Waivers{"host-services": "Redis has moved"}
+			require.NoError(t, n.UpdateJob(spec))
+			n.RequireInService(rig.ReinstalledOnce)
+		})
 	})
-	runWithRedis(t, "it was not running", func(t *testing.T, n *rig.KubeadmNode, redis *fakes.Service) {
-		redis.RemoveFromImage()
-		redis.Stop()
 
-		require.NoError(t, n.Rebuild())
+	t.Run("it was not running", func(t *testing.T) {
+		rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+			redis := addDeclaredRedis(t, n.Site, n.Machine, redisDir)
+			redis.RemoveFromImage()
+			redis.Stop()
+
+			require.NoError(t, n.Rebuild())
+		})
 	})
+
 	t.Run("separate operations", func(t *testing.T) {
 		rig.RunOnNodes(t, rig.NodeOfEachRole(), func(t *testing.T, n *rig.NodeFixture) {
 			addDeclaredRedis(t, n.Site, n.Machine, redisDir).RemoveFromImage()
@@ -427,7 +482,8 @@ func TestNodeDoesNotReturnToServiceWithoutTheDataOfItsService(t *testing.T) {
 }
 
 func TestServiceThatCannotLoadItsRestoredDataFailsTheCheck(t *testing.T) {
-	runWithRedis(t, "damaged dump", func(t *testing.T, n *rig.KubeadmNode, _ *fakes.Service) {
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		addDeclaredRedis(t, n.Site, n.Machine, redisDir)
 		n.AfterStep("restore", func(lifecycle.Event) { n.PutText(redisDir+"/dump.rdb", "a newer format") })
 
 		rig.RequireFailedCheck(t, n.Rebuild(), "host-services")
@@ -468,54 +524,69 @@ func TestDirectoryThatMayHaveNewDataNeedsConsentToBeErased(t *testing.T) {
 		require.NoError(t, n.Rebuild(ncn.Accept("data:"+dirs[0], rig.Reason)))
 	}
 
-	runWithRedis(t, "resumed rebuild", func(t *testing.T, n *rig.KubeadmNode, redis *fakes.Service) {
-		n.Site.NewID = func() string { return "job" }
-		require.Error(t, ncn.Rebuild(n.KillAfter("boot"), n.Host(), ncn.Worker))
-		require.NoError(t, redis.SetData("a late order"))
+	t.Run("resumed rebuild", func(t *testing.T) {
+		rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+			redis := addDeclaredRedis(t, n.Site, n.Machine, redisDir)
+			n.Site.NewID = func() string { return "job" }
+			require.Error(t, ncn.Rebuild(n.KillAfter("boot"), n.Host(), ncn.Worker))
+			require.NoError(t, redis.SetData("a late order"))
 
-		n.Site.Journal, n.Site.NewID = n.Cluster.Journal().Process("second"), nil
-		require.NoError(t, rig.NewJobService(n.Site).Execute(t.Context(), "job"))
+			n.Site.Journal = n.Cluster.Journal().Process("second")
+			n.Site.NewID = nil
+			require.NoError(t, rig.NewJobService(n.Site).Execute(t.Context(), "job"))
 
-		requireServes(t, redis, orders)
-		requireKeptAndProtected(t, n)
+			requireServes(t, redis, orders)
+			requireKeptAndProtected(t, n)
+		})
 	})
-	runWithRedis(t, "separate restore", func(t *testing.T, n *rig.KubeadmNode, redis *fakes.Service) {
-		redis.Stop()
-		require.NoError(t, ncn.Backup(t.Context(), n.Host()))
-		require.NoError(t, redis.Start())
-		require.NoError(t, redis.SetData("a late order"))
 
-		require.NoError(t, ncn.Restore(t.Context(), n.Host()))
+	t.Run("separate restore", func(t *testing.T) {
+		rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+			redis := addDeclaredRedis(t, n.Site, n.Machine, redisDir)
+			redis.Stop()
+			require.NoError(t, ncn.Backup(t.Context(), n.Host()))
+			require.NoError(t, redis.Start())
+			require.NoError(t, redis.SetData("a late order"))
 
-		requireServes(t, redis, orders)
-		requireKeptAndProtected(t, n)
+			require.NoError(t, ncn.Restore(t.Context(), n.Host()))
+
+			requireServes(t, redis, orders)
+			requireKeptAndProtected(t, n)
+		})
 	})
 }
 
 func TestBackupIsOfferedBeforeTheFilesOfTheNewSystem(t *testing.T) {
-	runWithRedis(t, "after a failed rebuild", func(t *testing.T, n *rig.KubeadmNode, redis *fakes.Service) {
-		n.FailJobAt("disarm", n.Spec())
-		time.Sleep(time.Hour)
-		redis.Stop() // It saves its empty database.
-		saved, err := n.Site.FindBackup(t.Context(), n.Node)
-		require.NoError(t, err)
+	t.Run("after a failed rebuild", func(t *testing.T) {
+		rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+			redis := addDeclaredRedis(t, n.Site, n.Machine, redisDir)
+			n.FailJobAt("disarm", n.Spec())
+			time.Sleep(time.Hour)
+			redis.Stop() // It saves its empty database.
+			saved, err := n.Site.FindBackup(t.Context(), n.Node)
+			require.NoError(t, err)
 
-		question := rig.RequireConsentError(t, n.ContinueJob(), "backup")
+			question := rig.RequireConsentError(t, n.ContinueJob(), "backup")
 
-		require.Equal(t, []string{saved, ncn.CurrentFiles, ncn.NoFiles}, question.Backup.Candidates)
-		require.NoError(t, n.FollowAdvice())
-		requireServes(t, redis, orders)
+			require.Equal(t, []string{saved, ncn.CurrentFiles, ncn.NoFiles}, question.Backup.Candidates)
+			require.NoError(t, n.FollowAdvice())
+			requireServes(t, redis, orders)
+		})
 	})
-	runWithRedis(t, "after a nightly backup", func(t *testing.T, n *rig.KubeadmNode, redis *fakes.Service) {
-		n.FailJobAt("disarm", n.Spec())
-		time.Sleep(time.Hour)
-		redis.Stop()
-		require.NoError(t, ncn.Backup(t.Context(), n.Host())) // It has the empty database.
 
-		rig.RequireConsentError(t, n.ContinueJob(), "backup")
-		require.NoError(t, n.FollowAdvice())
+	t.Run("after a nightly backup", func(t *testing.T) {
+		rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+			redis := addDeclaredRedis(t, n.Site, n.Machine, redisDir)
+			n.FailJobAt("disarm", n.Spec())
+			time.Sleep(time.Hour)
+			redis.Stop()
+			require.NoError(t, ncn.Backup(t.Context(), n.Host())) // It has the empty database.
 
-		requireServes(t, redis, orders)
+			rig.RequireConsentError(t, n.ContinueJob(), "backup")
+			require.NoError(t, n.FollowAdvice())
+
+			requireServes(t, redis, orders)
+		})
 	})
 }
 
@@ -527,71 +598,93 @@ func TestSeparateRestoreOnANodeInService(t *testing.T) {
 		require.NoError(t, redis.SetData("newer orders"))
 	}
 
-	runWithRedis(t, "undeclared service", func(t *testing.T, n *rig.KubeadmNode, redis *fakes.Service) {
-		backUpWhileStopped(t, n, redis)
-		n.Site.BackupServices = nil
+	t.Run("undeclared service", func(t *testing.T) {
+		rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+			redis := addDeclaredRedis(t, n.Site, n.Machine, redisDir)
+			backUpWhileStopped(t, n, redis)
+			n.Site.BackupServices = nil
 
-		require.ErrorIs(t, ncn.Restore(t.Context(), n.Host()), lifecycle.Precondition)
+			require.ErrorIs(t, ncn.Restore(t.Context(), n.Host()), lifecycle.Precondition)
 
-		requireServes(t, redis, "newer orders")
+			requireServes(t, redis, "newer orders")
+		})
 	})
-	runWithRedis(t, "fails before any change", func(t *testing.T, n *rig.KubeadmNode, redis *fakes.Service) {
-		backUpWhileStopped(t, n, redis)
-		n.FailJobAt("restore", ncn.Spec{Op: ncn.OpRestore, Hosts: []string{n.Node}})
 
-		requireServes(t, redis, "newer orders")
+	t.Run("fails before any change", func(t *testing.T) {
+		rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+			redis := addDeclaredRedis(t, n.Site, n.Machine, redisDir)
+			backUpWhileStopped(t, n, redis)
+			n.FailJobAt("restore", ncn.Spec{Op: ncn.OpRestore, Hosts: []string{n.Node}})
+
+			requireServes(t, redis, "newer orders")
+		})
 	})
-	runWithRedis(t, "continued after an interruption", func(t *testing.T, n *rig.KubeadmNode, redis *fakes.Service) {
-		backUpWhileStopped(t, n, redis)
-		n.Cluster.OnCall(func(c fakes.Call) error {
-			if c.Name == "ncn.restore" {
-				return lifecycle.Denied
-			}
-			return nil
-		}, nil)
-		require.Error(t, n.RunAsJob(ncn.Spec{Op: ncn.OpRestore, Hosts: []string{n.Node}}))
-		n.Cluster.OnCall(nil, nil)
 
-		require.NoError(t, n.ContinueJob())
+	t.Run("continued after an interruption", func(t *testing.T) {
+		rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+			redis := addDeclaredRedis(t, n.Site, n.Machine, redisDir)
+			backUpWhileStopped(t, n, redis)
+			n.Cluster.OnCall(func(c fakes.Call) error {
+				if c.Name == "ncn.restore" {
+					return lifecycle.Denied
+				}
+				return nil
+			}, nil)
+			require.Error(t, n.RunAsJob(ncn.Spec{Op: ncn.OpRestore, Hosts: []string{n.Node}}))
+			n.Cluster.OnCall(nil, nil)
 
-		requireServes(t, redis, orders)
+			require.NoError(t, n.ContinueJob())
+
+			requireServes(t, redis, orders)
+		})
 	})
-	runWithRedis(t, "continued after a failed check", func(t *testing.T, n *rig.KubeadmNode, redis *fakes.Service) {
-		redis.Stop()
-		n.PutText(redisDir+"/dump.rdb", "an older format")
-		require.NoError(t, ncn.Backup(t.Context(), n.Host()))
-		require.NoError(t, n.Machine.Remove(redisDir+"/dump.rdb"))
-		require.NoError(t, redis.Start())
-		rig.RequireFailedCheck(t, n.RunAsJob(ncn.Spec{Op: ncn.OpRestore, Hosts: []string{n.Node}}), "host-services")
 
-		rig.RequireFailedCheck(t, n.ContinueJob(), "host-services")
+	t.Run("continued after a failed check", func(t *testing.T) {
+		rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+			redis := addDeclaredRedis(t, n.Site, n.Machine, redisDir)
+			redis.Stop()
+			n.PutText(redisDir+"/dump.rdb", "an older format")
+			require.NoError(t, ncn.Backup(t.Context(), n.Host()))
+			require.NoError(t, n.Machine.Remove(redisDir+"/dump.rdb"))
+			require.NoError(t, redis.Start())
+			rig.RequireFailedCheck(t, n.RunAsJob(ncn.Spec{Op: ncn.OpRestore, Hosts: []string{n.Node}}), "host-services")
 
-		n.PutText(redisDir+"/dump.rdb", "REDISconverted orders")
-		require.NoError(t, redis.Start())
-		require.NoError(t, n.ContinueJob())
-		requireServes(t, redis, "converted orders")
+			rig.RequireFailedCheck(t, n.ContinueJob(), "host-services")
+
+			n.PutText(redisDir+"/dump.rdb", "REDISconverted orders")
+			require.NoError(t, redis.Start())
+			require.NoError(t, n.ContinueJob())
+			requireServes(t, redis, "converted orders")
+		})
 	})
-	runWithRedis(t, "only added files", func(t *testing.T, n *rig.KubeadmNode, redis *fakes.Service) {
-		redis.Stop()
-		require.NoError(t, ncn.Backup(t.Context(), n.Host()))
-		n.PutText(redisDir+"/appendonly.aof", "FLUSHALL")
 
-		require.NoError(t, ncn.Restore(t.Context(), n.Host()))
+	t.Run("only added files", func(t *testing.T) {
+		rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+			redis := addDeclaredRedis(t, n.Site, n.Machine, redisDir)
+			redis.Stop()
+			require.NoError(t, ncn.Backup(t.Context(), n.Host()))
+			n.PutText(redisDir+"/appendonly.aof", "FLUSHALL")
 
-		require.NotContains(t, n.Machine.ListPathsUnder(redisDir), redisDir+"/appendonly.aof")
-		requireStopped(t, redis)
+			require.NoError(t, ncn.Restore(t.Context(), n.Host()))
+
+			require.NotContains(t, n.Machine.ListPathsUnder(redisDir), redisDir+"/appendonly.aof")
+			requireStopped(t, redis)
+		})
 	})
 }
 
 func TestSeparateBackupLeavesServicesAlone(t *testing.T) {
 	for name, declared := range map[string]map[string]string{"declared": {redisUnit: redisDir}, "undeclared": nil} {
-		runWithRedis(t, name, func(t *testing.T, n *rig.KubeadmNode, redis *fakes.Service) {
-			n.Site.BackupServices = declared
+		t.Run(name, func(t *testing.T) {
+			rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+				redis := addDeclaredRedis(t, n.Site, n.Machine, redisDir)
+				n.Site.BackupServices = declared
 
-			require.NoError(t, ncn.Backup(t.Context(), n.Host()))
+				require.NoError(t, ncn.Backup(t.Context(), n.Host()))
 
-			requireServes(t, redis, orders)
-			require.NotContains(t, n.Machine.ListPathsUnder(redisDir), redisDir+"/dump.rdb", "a stop would save")
+				requireServes(t, redis, orders)
+				require.NotContains(t, n.Machine.ListPathsUnder(redisDir), redisDir+"/dump.rdb", "a stop would save")
+			})
 		})
 	}
 }

@@ -2,7 +2,6 @@ package backups_test
 
 import (
 	"context"
-	"fmt"
 	"io"
 	"strings"
 	"testing"
@@ -25,23 +24,19 @@ const (
 	forever    = 1000 * time.Hour
 )
 
-func runWithSavedVolume(t *testing.T, name string, test func(*testing.T, *rig.KubeadmNode)) {
-	t.Run(name, func(t *testing.T) {
-		rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
-			n.Site.BackupPaths = map[lifecycle.Role][]string{ncn.Worker: {"/opt/volumes"}}
-			require.NoError(t, n.Machine.AddLocalVolume("db", "/opt/volumes/db"))
-			time.Sleep(time.Minute)
-			n.PutText(volumeFile, "rows")
-			test(t, n)
-		})
-	})
+// addBackedUpVolume adds a local volume with volumeFile, and includes it in future backups.
+func addBackedUpVolume(n *rig.KubeadmNode) {
+	n.Site.BackupPaths = map[lifecycle.Role][]string{ncn.Worker: {"/opt/volumes"}}
+	require.NoError(n, n.Machine.AddLocalVolume("db", "/opt/volumes/db"))
+	time.Sleep(time.Minute)
+	n.PutText(volumeFile, "rows")
 }
 
-func requireVolume(n *rig.KubeadmNode, generation int) {
+func requireReinstalledWithVolume(n *rig.KubeadmNode) {
 	n.Helper()
 	data, _ := n.Machine.ReadFile(volumeFile)
 	require.Equal(n, "rows", string(data))
-	require.Equal(n, generation, n.Machine.Generation())
+	require.Equal(n, rig.ReinstalledOnce, n.Machine.Generation())
 }
 
 func sleep(ctx context.Context, d time.Duration) error {
@@ -76,6 +71,7 @@ type slowStore struct {
 	transfers int
 }
 
+// wrapStore wraps the site's backup store in a slowStore, which initially only counts.
 func wrapStore(site *ncn.Site, node string) *slowStore {
 	s := &slowStore{Store: site.Backups, node: node}
 	site.Backups = s
@@ -86,10 +82,12 @@ func (s *slowStore) delay(ctx context.Context, key string, r io.ReadCloser) io.R
 	if !strings.Contains(key, ".tar") || !strings.Contains(key, "/"+s.node+"/") {
 		return r
 	}
-	if s.transfers++; s.transfers == s.stallsAt {
-		return slowReader{r, ctx, forever, 1}
+
+	s.transfers++
+	if s.transfers == s.stallsAt {
+		return slowReader{ReadCloser: r, ctx: ctx, pause: forever, size: 1}
 	}
-	return slowReader{r, ctx, s.pause, 128}
+	return slowReader{ReadCloser: r, ctx: ctx, pause: s.pause, size: 128}
 }
 
 func (s *slowStore) Get(ctx context.Context, key string) (io.ReadCloser, error) {
@@ -114,7 +112,7 @@ func (s slowNode) Run(ctx context.Context, n lifecycle.Node, cmd lifecycle.Comma
 	pause, isSlow := s.pauses[cmd.Name]
 	switch {
 	case isSlow && cmd.Stdin != nil:
-		data, err := io.ReadAll(slowReader{io.NopCloser(cmd.Stdin), ctx, pause, 1024})
+		data, err := io.ReadAll(slowReader{ReadCloser: io.NopCloser(cmd.Stdin), ctx: ctx, pause: pause, size: 1024})
 		if err != nil {
 			return lifecycle.Result{}, err
 		}
@@ -136,70 +134,114 @@ func encryptBackups(n *rig.KubeadmNode) {
 	})
 }
 
+// A transfer may take any amount of time, as long as it keeps making progress.
 func TestVolumeThatWasBackedUpCanBeRestored(t *testing.T) {
-	const pause = 29 * time.Minute
-	runWithSavedVolume(t, "slow store", func(t *testing.T, n *rig.KubeadmNode) {
-		wrapStore(n.Site, n.Node).pause = pause
-		n.Site.Retention = &backup.RetentionPolicy{KeepLast: 1}
-		require.NoError(t, ncn.Backup(t.Context(), n.Host()))
-		require.NoError(t, n.Rebuild())
-		requireVolume(n, 2)
+	const pause = 29 * time.Minute // just below the timeout for a stalled transfer
+
+	t.Run("slow store", func(t *testing.T) {
+		rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+			addBackedUpVolume(n)
+			wrapStore(n.Site, n.Node).pause = pause
+			n.Site.Retention = &backup.RetentionPolicy{KeepLast: 1}
+
+			require.NoError(t, ncn.Backup(t.Context(), n.Host()))
+			require.NoError(t, n.Rebuild())
+
+			requireReinstalledWithVolume(n)
+		})
 	})
-	runWithSavedVolume(t, "slow node", func(t *testing.T, n *rig.KubeadmNode) {
-		n.Site.Exec = slowNode{n.Site.Exec, map[string]time.Duration{
-			"ncn.backup": pause, "ncn.changed-files": pause, "ncn.checksums": pause, "ncn.restore": pause / 5,
-		}}
-		require.NoError(t, n.Rebuild())
-		requireVolume(n, 2)
+
+	t.Run("slow node", func(t *testing.T) {
+		rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+			addBackedUpVolume(n)
+			n.Site.Exec = slowNode{n.Site.Exec, map[string]time.Duration{
+				"ncn.backup": pause, "ncn.changed-files": pause, "ncn.checksums": pause, "ncn.restore": pause / 5,
+			}}
+
+			require.NoError(t, n.Rebuild())
+
+			requireReinstalledWithVolume(n)
+		})
 	})
-	runWithSavedVolume(t, "planning with an encrypted backup", func(t *testing.T, n *rig.KubeadmNode) {
-		store := wrapStore(n.Site, n.Node)
-		encryptBackups(n)
-		n.CancelAfter("boot")
-		require.Error(t, n.Rebuild())
-		store.pause = pause
-		require.NoError(t, n.PreviewDetails(n.Spec()).Err)
-		require.NoError(t, n.Rebuild())
-		requireVolume(n, 2)
+
+	t.Run("planning with an encrypted backup", func(t *testing.T) {
+		rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+			addBackedUpVolume(n)
+			store := wrapStore(n.Site, n.Node)
+			encryptBackups(n)
+			n.CancelAfter("boot")
+			require.Error(t, n.Rebuild())
+
+			store.pause = pause
+			require.NoError(t, n.PreviewDetails(n.Spec()).Err)
+			require.NoError(t, n.Rebuild())
+
+			requireReinstalledWithVolume(n)
+		})
 	})
 }
 
 func TestStalledTransferTimesOutAndCanBeContinued(t *testing.T) {
-	check := func(n *rig.KubeadmNode, generation int, repair func()) {
+	requireTimesOutAndContinues := func(n *rig.KubeadmNode, generation int, repair func()) {
 		began := time.Now()
 		require.ErrorIs(n, n.StartJob(), lifecycle.Timeout)
 		require.Less(n, time.Since(began), 2*time.Hour)
 		require.Equal(n, generation, n.Machine.Generation())
+
 		repair()
 		require.NoError(n, n.ContinueJob())
-		requireVolume(n, 2)
+		requireReinstalledWithVolume(n)
 	}
-	for transfer, generation := range map[int]int{1: 1, 3: 2, 4: 2} {
-		runWithSavedVolume(t, fmt.Sprint("transfer ", transfer), func(t *testing.T, n *rig.KubeadmNode) {
-			wrapStore(n.Site, n.Node).stallsAt = transfer
-			check(n, generation, func() {})
+
+	stalledTransfers := map[string]struct{ number, generation int }{
+		"upload":                          {number: 1, generation: rig.NeverReinstalled},
+		"verification before the restore": {number: 3, generation: rig.ReinstalledOnce},
+		"download for the restore":        {number: 4, generation: rig.ReinstalledOnce},
+	}
+	for name, tt := range stalledTransfers {
+		t.Run(name, func(t *testing.T) {
+			rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+				addBackedUpVolume(n)
+				wrapStore(n.Site, n.Node).stallsAt = tt.number
+
+				requireTimesOutAndContinues(n, tt.generation, func() {})
+			})
 		})
 	}
-	for command, generation := range map[string]int{"ncn.changed-files": 1, "ncn.restore": 2} {
-		runWithSavedVolume(t, command, func(t *testing.T, n *rig.KubeadmNode) {
-			pauses := map[string]time.Duration{command: forever}
-			n.Site.Exec = slowNode{n.Site.Exec, pauses}
-			check(n, generation, func() { clear(pauses) })
+
+	stalledCommands := map[string]int{"ncn.changed-files": rig.NeverReinstalled, "ncn.restore": rig.ReinstalledOnce}
+	for command, generation := range stalledCommands {
+		t.Run(command, func(t *testing.T) {
+			rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+				addBackedUpVolume(n)
+				pauses := map[string]time.Duration{command: forever}
+				n.Site.Exec = slowNode{n.Site.Exec, pauses}
+
+				requireTimesOutAndContinues(n, generation, func() { clear(pauses) })
+			})
 		})
 	}
 }
 
 // The four are the upload, the read-back, the verification before the restore, and the restore.
 func TestRebuildTransfersTheArchiveFourTimes(t *testing.T) {
-	runWithSavedVolume(t, "encrypted", func(t *testing.T, n *rig.KubeadmNode) {
-		store := wrapStore(n.Site, n.Node)
-		encryptBackups(n)
-		require.NoError(t, n.Rebuild())
-		require.Equal(t, 4, store.transfers)
+	t.Run("encrypted", func(t *testing.T) {
+		rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+			addBackedUpVolume(n)
+			store := wrapStore(n.Site, n.Node)
+			encryptBackups(n)
+
+			require.NoError(t, n.Rebuild())
+
+			require.Equal(t, 4, store.transfers)
+		})
 	})
-	rig.RunOnNodes(t, rig.NodeOfEachRole(), func(t *testing.T, p *rig.NodeFixture) {
-		store := wrapStore(p.Site, p.Name)
-		p.MustRunOps(ncn.Rebuild)
+
+	rig.RunOnNodes(t, rig.NodeOfEachRole(), func(t *testing.T, n *rig.NodeFixture) {
+		store := wrapStore(n.Site, n.Name)
+
+		n.MustRunOps(ncn.Rebuild)
+
 		require.Equal(t, 4, store.transfers)
 	})
 }
@@ -216,14 +258,16 @@ func TestDamagedBackupOfADeadNodeIsFoundBeforeErasing(t *testing.T) {
 		store.transfers = 0
 		n.PreviewDetails(spec)
 		require.Zero(t, store.transfers, "planning reads only the manifest")
-		require.ErrorIs(t, n.RunAsJob(spec), lifecycle.Incomplete)
-		require.Equal(t, 1, n.Machine.Generation())
 
+		require.ErrorIs(t, n.RunAsJob(spec), lifecycle.Incomplete)
+		require.Equal(t, rig.NeverReinstalled, n.Machine.Generation())
+
+		// The older backup is intact.
 		consent := spec.Consent[n.Node]
 		consent.Backup = all[1].Prefix
 		spec.Consent[n.Node] = consent
 		require.NoError(t, n.UpdateJob(spec))
-		n.RequireInService(2)
+		n.RequireInService(rig.ReinstalledOnce)
 	})
 }
 
@@ -236,7 +280,8 @@ func TestDamagedChosenBackupIsFoundBeforeErasing(t *testing.T) {
 		n.WriteFile("newer")
 
 		require.ErrorIs(t, n.RunOp(ncn.Rebuild, ncn.FromBackup(old)), lifecycle.Incomplete)
-		require.Equal(t, 1, n.Machine.Generation())
+		require.Equal(t, rig.NeverReinstalled, n.Machine.Generation())
+
 		n.MustRunOps(ncn.Rebuild)
 		n.RequireInService("newer")
 	})
@@ -246,6 +291,7 @@ func TestNodeWithADamagedBackupMayKeepItsCurrentFiles(t *testing.T) {
 	rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
 		n.ReinstallWithoutRestore()
 		fakeaccess.ClusterOf(n.Cluster).CorruptObjects("/archive")
+
 		require.ErrorIs(t, n.RunOp(ncn.Rebuild), lifecycle.Incomplete)
 		require.NoError(t, n.RunOp(ncn.Rebuild, ncn.FromBackup(ncn.CurrentFiles)))
 	})
@@ -255,18 +301,23 @@ func TestResumedRunReadsTheBackupBackAgain(t *testing.T) {
 	rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
 		id := n.KillJobAfter("backup", ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{n.Name}, Role: ncn.Worker})
 		fakeaccess.ClusterOf(n.Cluster).CorruptObjects("/archive")
-		require.ErrorIs(t, n.Jobs().Execute(t.Context(), id), lifecycle.Incomplete)
-		require.Equal(t, 1, n.Machine.Generation())
+
+		err := n.Jobs().Execute(t.Context(), id)
+
+		require.ErrorIs(t, err, lifecycle.Incomplete)
+		require.Equal(t, rig.NeverReinstalled, n.Machine.Generation())
 	})
 }
 
 // A server would drop a download that sits idle while the node hashes its files.
 func TestRestoreOpensTheDownloadOnlyWhenItIsRead(t *testing.T) {
-	runWithSavedVolume(t, "worker", func(t *testing.T, n *rig.KubeadmNode) {
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		addBackedUpVolume(n)
 		require.NoError(t, ncn.Backup(t.Context(), n.Host()))
 		prefix, err := n.Site.FindBackup(t.Context(), n.Node)
 		require.NoError(t, err)
 		store := wrapStore(n.Site, n.Node)
+
 		ctx := t.Context()
 		_, err = backup.Restore(ctx, store, prefix, func(_ context.Context, r io.Reader, _ backup.Manifest) error {
 			time.Sleep(time.Minute)
@@ -274,12 +325,14 @@ func TestRestoreOpensTheDownloadOnlyWhenItIsRead(t *testing.T) {
 			_, err := io.Copy(io.Discard, r)
 			return err
 		})
+
 		require.NoError(t, err)
 	})
 }
 
 func TestPlanningReadsAnEncryptedArchiveOnce(t *testing.T) {
-	runWithSavedVolume(t, "unrestored node", func(t *testing.T, n *rig.KubeadmNode) {
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		addBackedUpVolume(n)
 		store := wrapStore(n.Site, n.Node)
 		encryptBackups(n)
 		n.CancelAfter("boot")
