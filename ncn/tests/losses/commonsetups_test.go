@@ -19,6 +19,8 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
+// listLossIDs returns the losses in the preview of the node's rebuild. If there are none, it
+// requires that nothing else prevents the rebuild.
 func listLossIDs(n *rig.KubeadmNode) (ids []string) {
 	nodePreview := n.PreviewDetails(n.Spec())
 	for _, loss := range nodePreview.Losses {
@@ -33,6 +35,7 @@ func listLossIDs(n *rig.KubeadmNode) (ids []string) {
 func TestCommonDiskLayoutsRaiseOnlyTheirLosses(t *testing.T) {
 	text, err := os.ReadFile("testdata/disk-layouts.txt")
 	require.NoError(t, err)
+
 	for _, layout := range strings.Split(string(text), "\n= ")[1:] {
 		header, devices, _ := strings.Cut(layout, "\n")
 		name, losses, _ := strings.Cut(header, " ")
@@ -46,34 +49,42 @@ func TestCommonDiskLayoutsRaiseOnlyTheirLosses(t *testing.T) {
 						rig.WriteTable(t, n.Machine, dir+"/some", "rows")
 					}
 				}
+
 				require.ElementsMatch(t, strings.Fields(losses), listLossIDs(n))
 			})
 		})
 	}
 }
 
+// parseLayout returns the disks of one layout in testdata/disk-layouts.txt.
 func parseLayout(t testing.TB, text, rootUUID string) []*blockdev.Device {
-	parents, byName := []*blockdev.Device{{}}, map[string]*blockdev.Device{}
+	parents := []*blockdev.Device{{}}
+	byName := map[string]*blockdev.Device{}
 	for line := range strings.Lines(text) {
 		fields := append(strings.Fields(line), "")
 		if byName[fields[0]] == nil { // an array appears beneath each of its members
 			byName[fields[0]] = parseDevice(t, fields, rootUUID)
 		}
-		d, depth := byName[fields[0]], strings.Index(line, fields[0])
+
+		d := byName[fields[0]]
+		depth := strings.Index(line, fields[0])
 		parents[depth].Children = append(parents[depth].Children, d)
 		parents = append(parents[:depth+1], d)
 	}
 	return parents[0].Children
 }
 
+// parseDevice parses the fields NAME TYPE SIZE SIGNATURE MOUNT.
 func parseDevice(t testing.TB, fields []string, rootUUID string) *blockdev.Device {
 	name, size := fields[0], fields[2]
 	count, err := strconv.ParseInt(size[:len(size)-1], 10, 64)
 	require.NoError(t, err)
+
 	d := &blockdev.Device{
 		Name: "/dev/" + name, Type: fields[1], Signature: strings.Trim(fields[3], "-"), Mount: fields[4], UUID: name,
 		Size: count << (10 * strings.IndexByte("BKMG", size[len(size)-1])),
 	}
+
 	switch d.Type {
 	case "lvm":
 		d.Name = "/dev/mapper/" + name
@@ -106,15 +117,20 @@ func TestCommonAddOnsAskOnlyAboutData(t *testing.T) {
 	require.NoError(t, err)
 	var addOns []addOn
 	require.NoError(t, json.Unmarshal(text, &addOns))
+
 	for _, a := range addOns {
 		t.Run(a.AddOn, func(t *testing.T) {
 			rig.RunOnKubeadmNode(t, "worker1", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 				a.install(n)
-				if err := n.Rebuild(); a.Rebuild == "asks" {
+
+				err := n.Rebuild()
+
+				if a.Rebuild == "asks" {
 					rig.RequireConsentError(t, err)
 				} else {
 					require.NoError(t, err)
 				}
+
 				for _, name := range a.Data {
 					_, err := n.Machine.Stat(name)
 					require.NoError(t, err)
@@ -124,6 +140,7 @@ func TestCommonAddOnsAskOnlyAboutData(t *testing.T) {
 	}
 }
 
+// install creates the add-on's data, volumes and workloads on the node.
 func (a addOn) install(n *rig.KubeadmNode) {
 	for _, name := range a.Data {
 		n.PutText(name, "rows")
@@ -131,6 +148,7 @@ func (a addOn) install(n *rig.KubeadmNode) {
 	for _, source := range a.Volumes {
 		addVolumeOfSource(n, source)
 	}
+
 	for _, w := range a.Workloads {
 		workload := memkube.Workload{Kind: "Deployment", Namespace: "addon", Name: w.Name, Replicas: 1}
 		workload.On = []string{n.Node}

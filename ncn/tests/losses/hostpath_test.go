@@ -29,7 +29,7 @@ func addWriter(n *rig.KubeadmNode, kind, dir string) {
 }
 
 func TestHostPathOfAPodIsKeptOrAskedFor(t *testing.T) {
-	for name, prepare := range map[string]func(*rig.KubeadmNode){
+	tests := map[string]func(*rig.KubeadmNode){
 		"on the node": func(n *rig.KubeadmNode) { addWriter(n, "StatefulSet", hostDir) },
 		"waiting for a drained node": func(n *rig.KubeadmNode) {
 			for _, name := range []string{"worker1", "worker2", "worker3"} {
@@ -47,40 +47,48 @@ func TestHostPathOfAPodIsKeptOrAskedFor(t *testing.T) {
 			time.Sleep(time.Minute) // so that the file is newer than the image
 			require.NoError(n, n.Machine.PutFile("/etc/kubernetes/manifests/orders.yaml", file))
 		},
-	} {
-		t.Run(name, func(t *testing.T) {
+	}
+
+	for name, prepare := range tests {
+		t.Run(name+"/reachable node", func(t *testing.T) {
 			rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 				prepare(n)
 				rig.WriteTable(t, n.Machine, hostDir, "rows")
+
 				require.ErrorContains(t, rig.RequireConsentError(t, n.Rebuild(), "volume:"+hostDir), "shop/orders")
 
 				rig.BackUpOnAllNodes(n.Site, hostDir)
 				require.Empty(t, n.PreviewDetails(n.Spec()).Losses)
 			})
+		})
+
+		t.Run(name+"/dead node", func(t *testing.T) {
 			rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 				prepare(n)
-				rig.RequireConsentError(t, n.RunAsJob(n.PrepareDeadNode()), "volume:"+hostDir)
+
+				err := n.RunAsJob(n.PrepareDeadNode())
+
+				rig.RequireConsentError(t, err, "volume:"+hostDir)
 			})
 		})
 	}
 }
 
-// runWithWriter runs the test on a CSM worker with a pod that has written to hostDir.
-func runWithWriter(t *testing.T, test func(*testing.T, *rig.NodeFixture)) {
-	rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
-		n.Kubernetes().AddWorkload(memkube.Workload{
-			Kind: "StatefulSet", Namespace: "shop", Name: "orders", Replicas: 1, On: []string{n.Name},
-			HostPaths: []string{hostDir, "/opt/unused", "/var/log/shop"},
-		})
-		rig.WriteTable(t, n.Machine, hostDir, "rows")
-		rig.WriteTable(t, n.Machine, "/var/log/shop", "lines")
-		test(t, n)
+// addCSMWriter starts the pod shop/orders on a CSM node. Of its three hostPath volumes, only
+// hostDir has data worth keeping.
+func addCSMWriter(t *testing.T, n *rig.NodeFixture) {
+	n.Kubernetes().AddWorkload(memkube.Workload{
+		Kind: "StatefulSet", Namespace: "shop", Name: "orders", Replicas: 1, On: []string{n.Name},
+		HostPaths: []string{hostDir, "/opt/unused", "/var/log/shop"},
 	})
+	rig.WriteTable(t, n.Machine, hostDir, "rows")
+	rig.WriteTable(t, n.Machine, "/var/log/shop", "lines")
 }
 
 func TestDrainDoesNotHideALoss(t *testing.T) {
-	runWithWriter(t, func(t *testing.T, n *rig.NodeFixture) {
-		n.MustRunOps(ncn.Drain, ncn.Drain)
+	rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
+		addCSMWriter(t, n)
+		n.MustRunOps(ncn.Drain, ncn.Drain) // the second drain finds no pod, and must keep the record
 		refusal := rig.RequireConsentError(t, n.WithOtherJournal().RunOp(ncn.Wipe), "volume:"+hostDir)
 		require.Len(t, refusal.Losses, 1)
 		require.ErrorContains(t, refusal, "shop/orders")
@@ -92,28 +100,38 @@ func TestDrainDoesNotHideALoss(t *testing.T) {
 }
 
 func TestEvictedHostPathIsRememberedUntilTheRebuild(t *testing.T) {
-	runWithWriter(t, func(t *testing.T, n *rig.NodeFixture) {
+	rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
+		addCSMWriter(t, n)
 		require.NoError(t, kube.Drain(t.Context(), n.Kube(), n.Name, kube.WithPolicy(kube.Policy{EmptyDir: true})))
 		n.MustRunOps(ncn.Uncordon)
+
 		rig.RequireConsentError(t, n.RunOp(ncn.Rebuild), "volume:"+hostDir)
 		require.NoError(t, n.RunOp(ncn.Rebuild, ncn.Accept("volume:"+hostDir, rig.Reason)))
 
+		// The new OS never had the directory.
 		n.CrashNode()
 		require.Empty(t, rig.RequireConsentError(t, n.RunOp(ncn.Rebuild), "unreachable").Losses)
 	})
 }
 
 func TestBackupRemembersTheEvictedHostPathsOfADeletedNode(t *testing.T) {
-	runWithWriter(t, func(t *testing.T, n *rig.NodeFixture) {
+	rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
+		addCSMWriter(t, n)
 		n.MustRunOps(ncn.Drain, ncn.Backup)
 		n.CrashNode()
 		n.Kubernetes().RemoveNode(n.Name)
-		rig.RequireConsentError(t, n.RunOp(ncn.Rebuild, ncn.Unreachable()), "volume:"+hostDir)
+
+		err := n.RunOp(ncn.Rebuild, ncn.Unreachable())
+
+		rig.RequireConsentError(t, err, "volume:"+hostDir)
 	})
 }
 
 func TestDrainEvictsNothingUntilHostPathsAreRecorded(t *testing.T) {
-	runWithWriter(t, func(t *testing.T, n *rig.NodeFixture) {
+	rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
+		addCSMWriter(t, n)
+		// The node is already cordoned, so the patch that fails is the one that records the
+		// paths.
 		n.Kubernetes().Cordon(n.Name, "admin")
 		n.OnCall(func(c fakes.Call) error {
 			if c.Op == fakes.KubePatchNode {
@@ -132,6 +150,7 @@ func TestDrainEvictsNothingUntilHostPathsAreRecorded(t *testing.T) {
 func TestHostPathThatAppearsBeforeTheDrainIsNotErased(t *testing.T) {
 	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		n.AfterStep("bmc-check", func(lifecycle.Event) { addWriter(n, "Deployment", hostDir) })
+
 		rig.RequireConsentError(t, n.StartJob(), "volume:"+hostDir)
 		n.RequireOldSystem()
 
@@ -146,8 +165,11 @@ func TestAcceptedHostPathOutlastsTheDrain(t *testing.T) {
 	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		addWriter(n, "Deployment", hostDir)
 		n.FailJobAt("backup", n.Spec().WithConsent(rig.ConsentToLosses(n.Node, "volume:"+hostDir)))
-		require.NoError(t, n.ContinueJob())
-		n.RequireInService(2)
+
+		err := n.ContinueJob()
+
+		require.NoError(t, err)
+		n.RequireInService(rig.ReinstalledOnce)
 	})
 }
 
@@ -157,6 +179,7 @@ func TestHostPathsWithoutDataNeedNoConsent(t *testing.T) {
 		for _, dir := range []string{"/var/log/shop", "/tmp/scratch", "/var/cache/build", "/srv/data/kept"} {
 			addWriter(n, "Deployment", dir)
 		}
+
 		require.NoError(t, n.Rebuild())
 	})
 }
@@ -166,13 +189,24 @@ func TestHostPathsThatLookHarmlessAreAskedFor(t *testing.T) {
 		Name: "etcd-events-worker2", Labels: map[string]string{"tier": "control-plane"},
 		Annotations: map[string]string{"kubernetes.io/config.mirror": "x"},
 	}
-	for dir, meta := range map[string]kube.Meta{
-		"/etc/pihole": {Name: "dns"}, "/var/lib/spire/server": {Name: "spire"}, "/var/lib/etcd-events": mirror,
-	} {
-		rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
-			n.Cluster.Kubernetes().AddPod(kube.Pod{Meta: meta, Node: n.Node, HostPaths: []string{dir}})
-			require.NoError(t, n.Machine.PutFile(dir, fakes.File{Mode: fs.ModeDir | 0o755})) // filled until the drain
-			rig.RequireConsentError(t, n.Rebuild(), "volume:"+dir)
+	podsByDir := map[string]kube.Meta{
+		"/etc/pihole":           {Name: "dns"},
+		"/var/lib/spire/server": {Name: "spire"},
+		"/var/lib/etcd-events":  mirror,
+	}
+
+	for dir, meta := range podsByDir {
+		t.Run(meta.Name, func(t *testing.T) {
+			rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+				n.Cluster.Kubernetes().AddPod(kube.Pod{Meta: meta, Node: n.Node, HostPaths: []string{dir}})
+
+				// The directory is empty, but the pod can write to it until the drain.
+				require.NoError(t, n.Machine.PutFile(dir, fakes.File{Mode: fs.ModeDir | 0o755}))
+
+				err := n.Rebuild()
+
+				rig.RequireConsentError(t, err, "volume:"+dir)
+			})
 		})
 	}
 }
@@ -181,7 +215,9 @@ func TestDirectoryThatAStaticPodReadsDoesNotComeBackEmpty(t *testing.T) {
 	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		n.MountDirectory(rig.ProxyManifest, hostDir, fakes.File{Mode: fs.ModeDir | 0o755})
 		rig.WriteTable(t, n.Machine, hostDir, "rows")
+
 		rig.RequireConsentError(t, n.Rebuild(), "file:"+hostDir)
+
 		rig.BackUpOnAllNodes(n.Site, hostDir)
 		require.NoError(t, n.Rebuild())
 		require.Equal(t, "rows", rig.ReadTable(n.Machine, hostDir))

@@ -28,7 +28,7 @@ func ordersOn(node string) memkube.Workload {
 }
 
 func TestRebuildIsRefusedIfAPodWouldWriteDuringTheBackup(t *testing.T) {
-	for name, prepare := range map[string]func(*rig.KubeadmNode, *ncn.Spec){
+	tests := map[string]func(*rig.KubeadmNode, *ncn.Spec){
 		"fixed node": func(n *rig.KubeadmNode, _ *ncn.Spec) { n.Cluster.Kubernetes().AddWorkload(ordersOn(n.Node)) },
 		"tolerates the cordon": func(n *rig.KubeadmNode, _ *ncn.Spec) {
 			orders := ordersOn("")
@@ -48,7 +48,9 @@ func TestRebuildIsRefusedIfAPodWouldWriteDuringTheBackup(t *testing.T) {
 				Node: n.Node, Claims: []string{"orders"}, ToleratesCordon: true,
 			})
 		},
-	} {
+	}
+
+	for name, prepare := range tests {
 		t.Run(name, func(t *testing.T) {
 			rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 				spec := n.Spec()
@@ -75,18 +77,20 @@ func TestRebuildWithAcceptedWriterRestoresItsFiles(t *testing.T) {
 		err := n.Rebuild(ncn.Accept("in-use", rig.Reason))
 
 		require.NoError(t, err, "the consent also covers the pod's replacement")
-		n.RequireInService(2)
+		n.RequireInService(rig.ReinstalledOnce)
 		require.Equal(t, "rows", rig.ReadTable(n.Machine, hostDir))
 	})
 }
 
 func TestPodsThatDoNotEndangerTheBackupNeedNoConsent(t *testing.T) {
-	for name, change := range map[string]func(*memkube.Workload){
+	tests := map[string]func(*memkube.Workload){
 		"the drain evicts it": func(w *memkube.Workload) { w.On, w.NodeName = []string{w.NodeName}, "" },
 		"DaemonSet":           func(w *memkube.Workload) { w.Kind, w.NodeName = "DaemonSet", "" },
 		"on another node":     func(w *memkube.Workload) { w.NodeName = "worker1" },
 		"writes only logs":    func(w *memkube.Workload) { w.HostPaths = []string{"/var/log/shop"} },
-	} {
+	}
+
+	for name, change := range tests {
 		t.Run(name, func(t *testing.T) {
 			rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 				orders := ordersOn(n.Node)

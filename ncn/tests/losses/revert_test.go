@@ -13,17 +13,16 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// runWithSavedVolume runs the test on a CSM worker whose backups include the volume db.
-func runWithSavedVolume(t *testing.T, test func(*testing.T, *rig.NodeFixture)) {
-	rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
-		rig.BackUpOnAllNodes(n.Site, rig.ProvisionerDir)
-		rig.AddVolumeWithTable(t, n.Machine, "db", rig.ClaimDir)
-		test(t, n)
-	})
+// addBackedUpVolume adds the volume db, and includes it in future backups. Rebuilding a dead node
+// reverts such a volume to its last backup, which is a loss if pods have used it since.
+func addBackedUpVolume(n *rig.NodeFixture) {
+	rig.BackUpOnAllNodes(n.Site, rig.ProvisionerDir)
+	rig.AddVolumeWithTable(n.T, n.Machine, "db", rig.ClaimDir)
 }
 
 func TestPreviewNamesTheVolumeThatGoesBackToItsBackup(t *testing.T) {
-	runWithVolume(t, func(t *testing.T, n *rig.KubeadmNode) {
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		rig.AddVolumeWithTable(t, n.Machine, "db", rig.ClaimDir)
 		rig.AddVolumeWithTable(t, n.Machine, "kept", "/srv/data/kept")
 		rig.BackUpOnAllNodes(n.Site, rig.ProvisionerDir, "/srv/data/kept")
 		spec := n.PrepareDeadNode()
@@ -35,6 +34,7 @@ func TestPreviewNamesTheVolumeThatGoesBackToItsBackup(t *testing.T) {
 
 		rig.RequireConsentError(t, n.Rebuild(), "unreachable", "volume:db")
 		rig.RequireConsentError(t, n.RunAsJob(spec), "volume:db")
+
 		require.NoError(t, n.FollowAdvice())
 		require.Equal(t, "rows", rig.ReadTable(n.Machine, rig.ClaimDir))
 	})
@@ -44,7 +44,7 @@ func TestHalfRebuiltNodeRevertsNoVolume(t *testing.T) {
 	failAt := func(step string) func(*rig.NodeFixture) {
 		return func(n *rig.NodeFixture) { n.FailJobAt(step, rig.RebuildSpec(n.Name)) }
 	}
-	for name, prepare := range map[string]func(*rig.NodeFixture){
+	tests := map[string]func(*rig.NodeFixture){
 		"wiped":                        failAt("power-off"),
 		"installed":                    failAt("restore"),
 		"wiped with the operations":    (*rig.NodeFixture).WipeStepByStep,
@@ -52,76 +52,90 @@ func TestHalfRebuiltNodeRevertsNoVolume(t *testing.T) {
 		"reverted already": func(n *rig.NodeFixture) {
 			n.MustRunOps(ncn.Backup)
 			n.CrashNode()
-			n.FailJobAt("restore", acceptRevert(n))
+			n.FailJobAt("restore", specAcceptingRevert(n))
 		},
-	} {
+	}
+
+	for name, prepare := range tests {
 		t.Run(name, func(t *testing.T) {
-			runWithSavedVolume(t, func(t *testing.T, n *rig.NodeFixture) {
+			rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
+				addBackedUpVolume(n)
 				prepare(n)
 				n.CrashNode()
-				require.NoError(t, n.RunOp(ncn.Rebuild, ncn.Unreachable()))
+
+				err := n.RunOp(ncn.Rebuild, ncn.Unreachable())
+
+				require.NoError(t, err)
 				require.Equal(t, "rows", rig.ReadTable(n.Machine, rig.ClaimDir))
 			})
 		})
 	}
 }
 
-func acceptRevert(n *rig.NodeFixture) ncn.Spec {
-	return rig.RebuildSpec(
-		n.Name,
-	).WithConsent(
-		rig.ConsentToLosses(n.Name, "volume:db"),
-	).WithConsent(
-		rig.ConsentToUnreachable(n.Name),
-	)
+// specAcceptingRevert rebuilds the dead node, and accepts that its volume reverts.
+func specAcceptingRevert(n *rig.NodeFixture) ncn.Spec {
+	return rig.RebuildSpec(n.Name).
+		WithConsent(rig.ConsentToLosses(n.Name, "volume:db")).
+		WithConsent(rig.ConsentToUnreachable(n.Name))
 }
 
 func TestRepeatedRebuildMayAcceptTheRevertAgain(t *testing.T) {
-	runWithSavedVolume(t, func(t *testing.T, n *rig.NodeFixture) {
+	rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
+		addBackedUpVolume(n)
 		n.MustRunOps(ncn.Backup)
 		n.CrashNode()
-		n.FailJobAt("restore", acceptRevert(n))
+		n.FailJobAt("restore", specAcceptingRevert(n))
 		n.CrashNode()
-		require.NoError(t, n.RunOp(ncn.Rebuild, ncn.Unreachable(), rig.AcceptVolume()))
+
+		err := n.RunOp(ncn.Rebuild, ncn.Unreachable(), rig.AcceptVolume())
+
+		require.NoError(t, err)
 	})
 }
 
 func TestNodeThatServedAfterItsRebuildRevertsItsVolume(t *testing.T) {
-	runWithSavedVolume(t, func(t *testing.T, p *rig.NodeFixture) {
-		requireAsks := func() { rig.RequireConsentError(t, p.RunOp(ncn.Rebuild, ncn.Unreachable()), "volume:db") }
-		p.MustRunOps(ncn.Rebuild)
-		p.CrashNode()
-		requireAsks()
-
-		p.Kubernetes().Cordon(p.Name, "admin")
-		requireAsks()
-
-		p.Kubernetes().ChangeNode(p.Name, func(n *kube.Node) { n.Unschedulable = false })
-		for _, step := range []string{"permit", "remove"} { // these attempts erase nothing
-			p.FailJobAt(step, acceptRevert(p))
-			requireAsks()
+	rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
+		addBackedUpVolume(n)
+		requireNeedsConsent := func() {
+			rig.RequireConsentError(t, n.RunOp(ncn.Rebuild, ncn.Unreachable()), "volume:db")
 		}
 
-		p.Kubernetes().RemoveNode(p.Name)
-		requireAsks()
+		n.MustRunOps(ncn.Rebuild)
+		n.CrashNode()
+		requireNeedsConsent()
+
+		n.Kubernetes().Cordon(n.Name, "admin")
+		requireNeedsConsent()
+
+		n.Kubernetes().ChangeNode(n.Name, func(node *kube.Node) { node.Unschedulable = false })
+		for _, step := range []string{"permit", "remove"} { // these attempts erase nothing
+			n.FailJobAt(step, specAcceptingRevert(n))
+			requireNeedsConsent()
+		}
+
+		n.Kubernetes().RemoveNode(n.Name)
+		requireNeedsConsent()
 	})
 }
 
 func TestNodeThatFailedAfterItsUncordonRevertsItsVolume(t *testing.T) {
-	runWithVolume(t, func(t *testing.T, n *rig.KubeadmNode) {
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		rig.AddVolumeWithTable(t, n.Machine, "db", rig.ClaimDir)
 		rig.BackUpOnAllNodes(n.Site, rig.ProvisionerDir)
 		n.AfterStep("finish", func(lifecycle.Event) { n.Die() })
 		require.Error(t, n.StartJob())
-		rig.RequireConsentError(t, n.Rebuild(), "unreachable", "volume:db")
+
+		err := n.Rebuild()
+
+		rig.RequireConsentError(t, err, "unreachable", "volume:db")
 	})
 }
 
 func TestAcceptedRevertDoesNotCoverOtherFiles(t *testing.T) {
-	runWithVolume(t, func(t *testing.T, n *rig.KubeadmNode) {
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		rig.AddVolumeWithTable(t, n.Machine, "db", rig.ClaimDir)
 		rig.BackUpOnAllNodes(n.Site, rig.ProvisionerDir)
-		require.NoError(t, ncn.Backup(t.Context(), n.Host()))
-		older, err := n.Site.FindBackup(t.Context(), n.Node)
-		require.NoError(t, err)
+		older := backUpNow(n)
 		spec := n.PrepareDeadNode().WithConsent(rig.ConsentToLosses(n.Node, "volume:db"))
 		n.FailJobAt("bmc-check", spec.WithConsent(rig.ConsentToUnreachable(n.Node)))
 
@@ -133,21 +147,27 @@ func TestAcceptedRevertDoesNotCoverOtherFiles(t *testing.T) {
 }
 
 func TestNodeThatWasUncordonedByHandRevertsItsVolume(t *testing.T) {
-	for name, takeOut := range map[string]func(*rig.NodeFixture){
-		"cordoned":       func(p *rig.NodeFixture) { p.Kubernetes().Cordon(p.Name, "admin") },
-		"drained":        func(p *rig.NodeFixture) { p.MustRunOps(ncn.Drain) },
-		"deleted":        func(p *rig.NodeFixture) { p.Kubernetes().RemoveNode(p.Name) },
-		"failed attempt": func(p *rig.NodeFixture) { p.FailJobAt("permit", acceptRevert(p)) },
-	} {
-		t.Run(name, func(t *testing.T) {
-			runWithSavedVolume(t, func(t *testing.T, p *rig.NodeFixture) {
-				p.FailJobAt("uncordon", rig.RebuildSpec(p.Name))
-				p.Kubernetes().ChangeNode(p.Name, func(n *kube.Node) { n.Unschedulable = false })
-				time.Sleep(24 * time.Hour)
-				p.CrashNode()
+	tests := map[string]func(*rig.NodeFixture){
+		"cordoned":       func(n *rig.NodeFixture) { n.Kubernetes().Cordon(n.Name, "admin") },
+		"drained":        func(n *rig.NodeFixture) { n.MustRunOps(ncn.Drain) },
+		"deleted":        func(n *rig.NodeFixture) { n.Kubernetes().RemoveNode(n.Name) },
+		"failed attempt": func(n *rig.NodeFixture) { n.FailJobAt("permit", specAcceptingRevert(n)) },
+	}
 
-				takeOut(p)
-				rig.RequireConsentError(t, p.RunOp(ncn.Rebuild, ncn.Unreachable()), "volume:db")
+	for name, takeOut := range tests {
+		t.Run(name, func(t *testing.T) {
+			rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
+				addBackedUpVolume(n)
+				n.FailJobAt("uncordon", rig.RebuildSpec(n.Name))
+				n.Kubernetes().ChangeNode(n.Name, func(node *kube.Node) { node.Unschedulable = false })
+				time.Sleep(24 * time.Hour)
+				n.CrashNode()
+
+				takeOut(n)
+
+				err := n.RunOp(ncn.Rebuild, ncn.Unreachable())
+
+				rig.RequireConsentError(t, err, "volume:db")
 			})
 		})
 	}
@@ -155,16 +175,18 @@ func TestNodeThatWasUncordonedByHandRevertsItsVolume(t *testing.T) {
 
 // Two cordons by an administrator look alike, and the node may have run pods between them.
 func TestNodeThatWasCordonedByHandTwiceRevertsItsVolume(t *testing.T) {
-	runWithSavedVolume(t, func(t *testing.T, p *rig.NodeFixture) {
-		p.Kubernetes().Cordon(p.Name, "admin")
-		p.FailJobAt("restore", rig.RebuildSpec(p.Name))
-		p.Kubernetes().ChangeNode(p.Name, func(n *kube.Node) { n.Unschedulable = false })
+	rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
+		addBackedUpVolume(n)
+		n.Kubernetes().Cordon(n.Name, "admin")
+		n.FailJobAt("restore", rig.RebuildSpec(n.Name))
+		n.Kubernetes().ChangeNode(n.Name, func(node *kube.Node) { node.Unschedulable = false })
 		time.Sleep(24 * time.Hour)
-		p.CrashNode()
-		p.Kubernetes().Cordon(p.Name, "admin")
+		n.CrashNode()
+		n.Kubernetes().Cordon(n.Name, "admin")
 
-		rig.RequireConsentError(t, p.RunOp(ncn.Rebuild, ncn.Unreachable()), "volume:db")
-		require.NoError(t, p.RunOp(ncn.Rebuild, ncn.Unreachable(), rig.AcceptVolume()))
-		require.Equal(t, "rows", rig.ReadTable(p.Machine, rig.ClaimDir))
+		rig.RequireConsentError(t, n.RunOp(ncn.Rebuild, ncn.Unreachable()), "volume:db")
+
+		require.NoError(t, n.RunOp(ncn.Rebuild, ncn.Unreachable(), rig.AcceptVolume()))
+		require.Equal(t, "rows", rig.ReadTable(n.Machine, rig.ClaimDir))
 	})
 }

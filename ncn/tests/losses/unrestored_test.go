@@ -21,6 +21,7 @@ func addVolumeWithoutAffinity(n *rig.KubeadmNode, dir string) {
 		"spec": {"hostPath": {"path": %q}, "claimRef": {"namespace": "shop", "name": "orders"}}}`, dir)}))
 }
 
+// backUpNow takes a backup, and returns its prefix.
 func backUpNow(n *rig.KubeadmNode, opts ...ncn.Option) string {
 	require.NoError(n, ncn.Backup(n.Context(), n.Host(), opts...))
 	prefix, err := n.Site.FindBackup(n.Context(), n.Node)
@@ -35,24 +36,27 @@ func TestVolumeOfAnotherNodeDoesNotBlockAFailedInstallation(t *testing.T) {
 		n.Machine.BreakInstaller(fakes.InstallerFails)
 		require.Error(t, n.StartJob())
 		time.Sleep(10 * time.Minute)
+
 		rig.RequireConsentError(t, n.ContinueJob(), "unreachable")
-		err := n.FollowAdvice()
-		require.NoError(t, err)
+		require.NoError(t, n.FollowAdvice())
 	})
 }
 
 func TestRestoreOfOtherFilesNamesTheVolumesThatItLeavesOut(t *testing.T) {
 	for _, choice := range []string{ncn.NoFiles, ncn.CurrentFiles, "older"} {
 		t.Run(choice, func(t *testing.T) {
-			runWithVolume(t, func(t *testing.T, n *rig.KubeadmNode) {
+			rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+				rig.AddVolumeWithTable(t, n.Machine, "db", rig.ClaimDir)
 				if older := backUpNow(n); choice == "older" {
 					choice = older
 				}
 				rig.BackUpOnAllNodes(n.Site, rig.ProvisionerDir)
 				n.FailJobAt("restore", n.Spec())
 				n.WriteOwnFile("written to the new system")
+
 				err := ncn.Restore(t.Context(), n.Host(), ncn.FromBackup(choice))
 				rig.RequireConsentError(t, err, "volume:db")
+
 				require.NoError(t, ncn.Restore(t.Context(), n.Host(), ncn.FromBackup(choice), rig.AcceptVolume()))
 			})
 		})
@@ -65,20 +69,25 @@ func TestBackupDoesNotKeepAFileSystemBeneathAKeptMount(t *testing.T) {
 		changeBothDisks(n, func(system, _ *blockdev.Device) { system.Children[0].Children[2].Mount = "/srv/data/wal" })
 		rig.WriteTable(t, n.Machine, "/srv/data/wal", "rows")
 		rig.BackUpOnAllNodes(n.Site, "/srv/data/wal")
+
 		err := n.Rebuild()
 		requireRefusedFor(n, err, "data:/srv/data/wal")
+
 		require.NoError(t, n.Rebuild(ncn.Accept("data:/srv/data/wal", rig.Reason)))
-		require.Empty(t, rig.ReadTable(n.Machine, "/srv/data/wal"), "the restore leaves out all beneath a kept mount")
+		require.Empty(t, rig.ReadTable(n.Machine, "/srv/data/wal"), "the restore skips files beneath a kept mount")
 	})
 }
 
 func TestOlderBackupDoesNotKeepTheVolumeOfANodeInService(t *testing.T) {
-	runWithVolume(t, func(t *testing.T, n *rig.KubeadmNode) {
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		rig.AddVolumeWithTable(t, n.Machine, "db", rig.ClaimDir)
 		rig.BackUpOnAllNodes(n.Site, rig.ProvisionerDir)
 		older := backUpNow(n)
 		rig.WriteTable(t, n.Machine, rig.ClaimDir, "newer rows")
+
 		err := n.Rebuild(ncn.FromBackup(older))
 		requireRefusedFor(n, err, "volume:db")
+
 		require.NoError(t, n.Rebuild(ncn.FromBackup(older), rig.AcceptVolume()))
 	})
 }
@@ -90,28 +99,32 @@ func TestBackupOfAnEmptyDirectoryDoesNotKeepALaterVolume(t *testing.T) {
 		backUpNow(n)
 		rig.AddVolumeWithTable(t, n.Machine, "db", rig.ClaimDir)
 		n.Die()
+
 		err := n.RebuildDeadNode(ncn.EraseDisks(rig.WWNOf(n.System)))
+
 		requireRefusedFor(n, err, "volume:db")
 	})
 }
 
 func TestChoiceOfNoFilesNamesAllThatOnlyTheBackupHas(t *testing.T) {
-	for loss, prepare := range map[string]func(*rig.KubeadmNode){
+	tests := map[string]func(*rig.KubeadmNode){
 		"volume:db":      func(n *rig.KubeadmNode) { addVolumeWithoutAffinity(n, "/srv/db") },
 		"volume:/srv/db": func(n *rig.KubeadmNode) { putRootOnLVM(n, "db") },
-	} {
+	}
+
+	for loss, prepare := range tests {
 		t.Run(loss, func(t *testing.T) {
 			rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 				prepare(n)
 				rig.WriteTable(t, n.Machine, "/srv/db", "rows")
 				rig.BackUpOnAllNodes(n.Site, "/srv/db")
 				n.FailJobAt("restore", n.Spec())
+
 				choice := rig.ConsentToBackup(n.Node, ncn.NoFiles)
 				rig.RequireConsentError(t, n.UpdateJob(n.Spec().WithConsent(choice)), loss)
-				require.NoError(
-					t,
-					n.UpdateJob(n.Spec().WithConsent(rig.ConsentToLosses(n.Node, loss)).WithConsent(choice)),
-				)
+
+				accepted := n.Spec().WithConsent(rig.ConsentToLosses(n.Node, loss)).WithConsent(choice)
+				require.NoError(t, n.UpdateJob(accepted))
 			})
 		})
 	}
@@ -122,6 +135,9 @@ func TestChoiceOfNoFilesIgnoresTheVolumeOfAnotherNode(t *testing.T) {
 		addVolumeWithoutAffinity(n, "/srv/db")
 		rig.BackUpOnAllNodes(n.Site, "/srv/db")
 		n.FailJobAt("restore", n.Spec())
-		require.NoError(t, n.UpdateJob(n.Spec().WithConsent(rig.ConsentToBackup(n.Node, ncn.NoFiles))))
+
+		err := n.UpdateJob(n.Spec().WithConsent(rig.ConsentToBackup(n.Node, ncn.NoFiles)))
+
+		require.NoError(t, err)
 	})
 }

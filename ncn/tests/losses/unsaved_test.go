@@ -13,25 +13,20 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
+// A database on the root file system that Kubernetes knows nothing about.
 const (
 	databaseDir  = "/var/lib/postgresql"
 	databaseLoss = "data:" + databaseDir
 )
 
-// onNodeWithDatabase runs the test on a worker with a database that Kubernetes knows nothing about.
-func onNodeWithDatabase(t *testing.T, test func(*testing.T, *rig.KubeadmNode)) {
+func TestUnsavedFilesAreBackedUpDisposableOrAccepted(t *testing.T) {
 	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		rig.WriteTable(t, n.Machine, databaseDir, "rows")
-		test(t, n)
-	})
-}
-
-func TestUnsavedFilesAreBackedUpDisposableOrAccepted(t *testing.T) {
-	onNodeWithDatabase(t, func(t *testing.T, n *rig.KubeadmNode) {
 		n.PutText("/home/ann/.npm/index", "cache")
 		n.PutText("/srv/www[1]/page", "text")
 		n.PutText("/srv/data/kept", "on another disk")
 		n.PutText("/opt/lock", "")
+
 		requireRefusedFor(n, n.Rebuild(), databaseLoss, "data:/home/ann", "data:/srv/www[1]")
 		require.Equal(t, []string{"/home/ann", `/srv/www\[1]`, databaseDir}, n.PreviewDetails(n.Spec()).UnsavedPaths)
 
@@ -46,54 +41,67 @@ func TestUnsavedFilesAreBackedUpDisposableOrAccepted(t *testing.T) {
 func TestUpgradeKeepsTheDataOfADaemonSet(t *testing.T) {
 	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		addWriter(n, "DaemonSet", hostDir)
+
 		err := ncn.Upgrade(t.Context(), n.Site, []string{"worker1", "worker2"}, ncn.Image("debian", "13"))
+
 		requireRefusedFor(n, err, "data:"+hostDir)
 	})
 }
 
 func TestVolumeThatTheNodeExportsByNFSIsNotErasedUnasked(t *testing.T) {
-	for _, source := range []map[string]any{
-		{"nfs": map[string]string{"server": "worker2", "path": "/srv/nfs/shop"}},
-		{"csi": map[string]string{"driver": "nfs.csi.k8s.io", "volumeHandle": "shop"}},
-	} {
-		rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
-			addVolumeOfSource(n, source)
-			rig.WriteTable(t, n.Machine, "/srv/nfs/shop", "rows")
-			requireRefusedFor(n, n.Rebuild(), "data:/srv/nfs")
+	sources := map[string]map[string]any{
+		"in-tree driver": {"nfs": map[string]string{"server": "worker2", "path": "/srv/nfs/shop"}},
+		"CSI driver":     {"csi": map[string]string{"driver": "nfs.csi.k8s.io", "volumeHandle": "shop"}},
+	}
+
+	for name, source := range sources {
+		t.Run(name, func(t *testing.T) {
+			rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+				addVolumeOfSource(n, source)
+				rig.WriteTable(t, n.Machine, "/srv/nfs/shop", "rows")
+
+				requireRefusedFor(n, n.Rebuild(), "data:/srv/nfs")
+			})
 		})
 	}
 }
 
 func TestAcceptedLocationMayGrowButANewOneStopsTheRun(t *testing.T) {
-	onNodeWithDatabase(t, func(t *testing.T, n *rig.KubeadmNode) {
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		rig.WriteTable(t, n.Machine, databaseDir, "rows")
 		n.AfterStep("backup", func(lifecycle.Event) {
 			n.PutText(databaseDir+"/wal/1", "more rows")
 			n.PutText("/opt/late/table", "rows")
 		})
 		spec := n.Spec().WithConsent(rig.ConsentToLosses(n.Node, databaseLoss))
+
 		requireRefusedFor(n, n.RunAsJob(spec), "data:/opt/late")
 
-		require.NoError(
-			t,
-			n.UpdateJob(spec.WithConsent(rig.ConsentToLosses(n.Node, "data:/opt/late", "data:/srv/empty"))),
-		)
-		n.RequireInService(2)
+		err := n.UpdateJob(spec.WithConsent(rig.ConsentToLosses(n.Node, "data:/opt/late", "data:/srv/empty")))
+
+		require.NoError(t, err)
+		n.RequireInService(rig.ReinstalledOnce)
 	})
 }
 
 func TestDisposablePathHidesNoVolume(t *testing.T) {
-	onNodeWithDatabase(t, func(t *testing.T, n *rig.KubeadmNode) {
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		rig.WriteTable(t, n.Machine, databaseDir, "rows")
 		rig.AddVolumeWithTable(t, n.Machine, "db", rig.ClaimDir)
 		addWriter(n, "Deployment", hostDir)
+
 		requireRefusedFor(n, n.Rebuild(), "volume:db", "volume:"+hostDir, databaseLoss)
+
 		n.Site.DisposablePaths = []string{"/"}
 		requireRefusedFor(n, n.Rebuild(), "volume:db", "volume:"+hostDir)
 	})
 }
 
 func TestInvalidDisposablePathIsRejected(t *testing.T) {
-	onNodeWithDatabase(t, func(t *testing.T, n *rig.KubeadmNode) {
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		rig.WriteTable(t, n.Machine, databaseDir, "rows")
 		n.Site.DisposablePaths = []string{"/srv/.."}
+
 		require.ErrorIs(t, n.Site.Check(), lifecycle.Invalid)
 		require.ErrorIs(t, n.Rebuild(), lifecycle.Invalid)
 		require.ErrorIs(t, ncn.Backup(t.Context(), n.Host()), lifecycle.Invalid)
@@ -101,32 +109,39 @@ func TestInvalidDisposablePathIsRejected(t *testing.T) {
 }
 
 func TestEtcdDataIsDisposableOnlyOnAMember(t *testing.T) {
-	for node, want := range map[string][]string{
-		"master2": {"data:/opt/etcd"}, "worker2": {"data:/opt/etcd", "data:/var/lib/etcd"},
-	} {
-		rig.RunOnKubeadmNode(t, node, rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
-			n.PutText("/var/lib/etcd/member/snap/db", "keys")
-			n.PutText("/opt/etcd/member/snap/db", "keys")
-			require.Equal(t, want, listLossIDs(n))
-			if n.Role() == ncn.Master {
-				n.PutText("/etc/kubernetes/manifests/etcd.yaml",
-					"{metadata: {name: etcd}, spec: {containers: [{command: [etcd, --data-dir=/opt/etcd]}]}}")
-				require.NotContains(t, listLossIDs(n), "data:/opt/etcd")
-			}
+	lossesByNode := map[string][]string{
+		"master2": {"data:/opt/etcd"},
+		"worker2": {"data:/opt/etcd", "data:/var/lib/etcd"},
+	}
+
+	for node, want := range lossesByNode {
+		t.Run(node, func(t *testing.T) {
+			rig.RunOnKubeadmNode(t, node, rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+				n.PutText("/var/lib/etcd/member/snap/db", "keys")
+				n.PutText("/opt/etcd/member/snap/db", "keys")
+
+				require.Equal(t, want, listLossIDs(n))
+
+				if n.Role() == ncn.Master {
+					n.PutText("/etc/kubernetes/manifests/etcd.yaml",
+						"{metadata: {name: etcd}, spec: {containers: [{command: [etcd, --data-dir=/opt/etcd]}]}}")
+					require.NotContains(t, listLossIDs(n), "data:/opt/etcd")
+				}
+			})
 		})
 	}
 }
 
 func TestOlderBackupDoesNotCoverAPathThatWasAddedLater(t *testing.T) {
-	onNodeWithDatabase(t, func(t *testing.T, n *rig.KubeadmNode) {
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		rig.WriteTable(t, n.Machine, databaseDir, "rows")
 		n.PutText("/srv/www/page", "text")
 		rig.BackUpOnAllNodes(n.Site, "/srv/www")
-		require.NoError(t, ncn.Backup(t.Context(), n.Host()))
-		older, err := n.Site.FindBackup(t.Context(), n.Node)
-		require.NoError(t, err)
+		older := backUpNow(n)
 
 		rig.BackUpOnAllNodes(n.Site, databaseDir)
 		requireRefusedFor(n, n.Rebuild(ncn.FromBackup(older)), databaseLoss)
+
 		dead := n.PrepareDeadNode()
 		require.Empty(t, n.PreviewDetails(dead).Losses)
 		requireRefusedFor(n, n.RunAsJob(dead.WithConsent(rig.ConsentToBackup(n.Node, older))), databaseLoss)
@@ -153,34 +168,43 @@ func TestIncompleteScanIsALoss(t *testing.T) {
 		<-ctx.Done()
 		return ctx.Err()
 	}
-	for _, fail := range []func(context.Context) error{exit, hang} {
-		onNodeWithDatabase(t, func(t *testing.T, n *rig.KubeadmNode) {
-			n.Site.Exec = brokenScan{n.Site.Exec, fail}
-			requireRefusedFor(n, n.Rebuild(), databaseLoss, "data:unknown")
-			require.NoError(
-				t,
-				n.RunAsJob(n.Spec().WithConsent(rig.ConsentToLosses(n.Node, databaseLoss, "data:unknown"))),
-			)
 
-			rig.RequireConsentError(t, n.PreviewDetails(n.PrepareDeadNode()).Err, "data:unknown")
+	for name, fail := range map[string]func(context.Context) error{"scan fails": exit, "scan hangs": hang} {
+		t.Run(name, func(t *testing.T) {
+			rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+				rig.WriteTable(t, n.Machine, databaseDir, "rows")
+				n.Site.Exec = brokenScan{n.Site.Exec, fail}
+
+				requireRefusedFor(n, n.Rebuild(), databaseLoss, "data:unknown")
+
+				err := n.RunAsJob(n.Spec().WithConsent(rig.ConsentToLosses(n.Node, databaseLoss, "data:unknown")))
+
+				require.NoError(t, err)
+
+				rig.RequireConsentError(t, n.PreviewDetails(n.PrepareDeadNode()).Err, "data:unknown")
+			})
 		})
 	}
 }
 
 func TestLostConnectionDuringTheScanIsNotALoss(t *testing.T) {
-	onNodeWithDatabase(t, func(t *testing.T, n *rig.KubeadmNode) {
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		rig.WriteTable(t, n.Machine, databaseDir, "rows")
 		n.Site.Exec = brokenScan{n.Site.Exec, func(context.Context) error { return lifecycle.Unavailable }}
+
 		require.ErrorIs(t, n.Rebuild(), lifecycle.Unavailable)
 	})
 }
 
 func TestDeadNodeIsJudgedByItsLastScanAndTheCurrentSettings(t *testing.T) {
-	onNodeWithDatabase(t, func(t *testing.T, n *rig.KubeadmNode) {
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		rig.WriteTable(t, n.Machine, databaseDir, "rows")
 		rig.AddVolumeWithTable(t, n.Machine, "db", rig.ClaimDir)
 		n.PutText("/srv/www/page", "text")
 		n.Site.DisposablePaths = []string{"/srv/www"}
 		spec := n.PrepareDeadNode()
-		rig.BackUpOnAllNodes(n.Site, databaseDir) // too late
+		rig.BackUpOnAllNodes(n.Site, databaseDir) // too late for the last backup
+
 		requireRefusedFor(n, n.PreviewDetails(spec).Err, databaseLoss, "volume:db")
 
 		n.Site.DisposablePaths = []string{"/var/lib/postgres*"}
@@ -191,23 +215,33 @@ func TestDeadNodeIsJudgedByItsLastScanAndTheCurrentSettings(t *testing.T) {
 
 func TestDeadNodeAsksOnlyUntilItsFilesAreErased(t *testing.T) {
 	for step, isErased := range map[string]bool{"power-on": false, "restore": true} {
-		onNodeWithDatabase(t, func(t *testing.T, n *rig.KubeadmNode) {
-			n.FailJobAt(step, n.Spec().WithConsent(rig.ConsentToLosses(n.Node, databaseLoss)))
-			n.Die()
-			if err := n.RebuildDeadNode(ncn.EraseDisks(rig.WWNOf(n.System))); isErased {
-				require.NoError(t, err)
-			} else {
-				requireRefusedFor(n, err, databaseLoss)
-			}
+		t.Run("failed at "+step, func(t *testing.T) {
+			rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+				rig.WriteTable(t, n.Machine, databaseDir, "rows")
+				n.FailJobAt(step, n.Spec().WithConsent(rig.ConsentToLosses(n.Node, databaseLoss)))
+				n.Die()
+
+				err := n.RebuildDeadNode(ncn.EraseDisks(rig.WWNOf(n.System)))
+
+				if isErased {
+					require.NoError(t, err)
+				} else {
+					requireRefusedFor(n, err, databaseLoss)
+				}
+			})
 		})
 	}
 }
 
 func TestDeadNodeMayHaveRefilledAnErasedLocation(t *testing.T) {
-	onNodeWithDatabase(t, func(t *testing.T, n *rig.KubeadmNode) {
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		rig.WriteTable(t, n.Machine, databaseDir, "rows")
 		require.NoError(t, n.Rebuild(ncn.Accept(databaseLoss, rig.Reason)))
 		n.Die()
-		rig.RequireConsentError(t, n.RebuildDeadNode(ncn.EraseDisks(rig.WWNOf(n.System))), databaseLoss)
+
+		err := n.RebuildDeadNode(ncn.EraseDisks(rig.WWNOf(n.System)))
+
+		rig.RequireConsentError(t, err, databaseLoss)
 	})
 }
 
@@ -216,7 +250,10 @@ func TestPartiallyRebuiltNodeIsScannedBeforeASecondErase(t *testing.T) {
 		n.FailJobAt("restore", n.Spec())
 		time.Sleep(time.Hour)
 		rig.WriteTable(t, n.Machine, databaseDir, "copied by hand")
-		rig.RequireConsentError(t, n.Rebuild(ncn.Image("debian", "13")), databaseLoss)
+
+		err := n.Rebuild(ncn.Image("debian", "13"))
+
+		rig.RequireConsentError(t, err, databaseLoss)
 	})
 }
 
@@ -228,8 +265,9 @@ func TestCSMScansOnlyIfTheSiteHasAList(t *testing.T) {
 				rig.WriteTable(t, n.Machine, databaseDir, "rows")
 			}
 		}
+
 		rig.RequireConsentError(t, n.RunOp(ncn.Rebuild), databaseLoss)
-		require.Equal(t, 1, n.Machine.Generation())
+		require.Equal(t, rig.NeverReinstalled, n.Machine.Generation())
 
 		n.Site.DisposablePaths = nil
 		require.NoError(t, n.RunOp(ncn.Rebuild))
