@@ -3,10 +3,10 @@ package reboot_test
 import (
 	"context"
 	"errors"
-	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -14,57 +14,22 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/memkube"
-	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-var threeWorkers = []string{"worker1", "worker2", "worker3"}
-
-// newTimer returns a timer that tolerates one unavailable node. All of its nodes need a reboot.
-func (c plainCluster) newTimer(nodes ...string) ncn.Timer {
-	for _, node := range nodes {
-		c.requestReboot(node)
-	}
-	policy := rollout.Policy{MaxUnavailable: rollout.IntOrPercent{Count: 2}}
-	return ncn.Timer{Site: c.site, Spec: ncn.Spec{Op: ncn.OpReboot, Hosts: nodes, Policy: policy}}
-}
-
-// runNight makes three hourly calls like the shipped timer, and waits for the next night. It
-// returns the error of the last call.
-func (c plainCluster) runNight(timer ncn.Timer) (err error) {
-	began := time.Now()
-	for hour := range time.Duration(3) {
-		time.Sleep(time.Until(began.Add(hour * time.Hour)))
-		_, err = timer.Run(c.t.Context())
-		c.t.Log(err)
-	}
-	time.Sleep(time.Until(began.Add(24 * time.Hour)))
-	return err
-}
-
-func (c plainCluster) listPods(prefix string) []kube.Pod {
-	return slices.DeleteFunc(c.k.Pods(), func(p kube.Pod) bool { return !strings.HasPrefix(p.Name, prefix) })
-}
-
-func (c plainCluster) countServing(prefix string) (count int) {
-	for _, p := range c.listPods(prefix) {
-		if isReady, _ := p.Ready(); isReady && p.Deleting.IsZero() {
-			count++
-		}
-	}
-	return count
-}
-
 // addQueue adds a quorum of three members with local volumes, and without a PodDisruptionBudget.
-func (c plainCluster) addQueue(stopTime time.Duration) {
-	c.k.AddWorkload(memkube.Workload{
+func (c plainCluster) addQueue() { c.addSlowQueue(0) }
+
+// addSlowQueue is like addQueue, with members that take stopTime to terminate.
+func (c plainCluster) addSlowQueue(stopTime time.Duration) {
+	c.k8s.AddWorkload(memkube.Workload{
 		Kind: "StatefulSet", Namespace: "queue", Name: "queue", Replicas: 3, On: threeWorkers, Pinned: true,
 		Grace: 24 * time.Hour, StopTime: stopTime,
 	})
 }
 
-// requireQueueKeepsQuorum checks at each eviction that another member is not missing.
+// requireQueueKeepsQuorum requires that a member is only evicted while all three are serving.
 func (c plainCluster) requireQueueKeepsQuorum(during func()) {
 	var hasLostQuorum atomic.Bool
 	c.OnCall(func(call fakes.Call) error {
@@ -73,7 +38,9 @@ func (c plainCluster) requireQueueKeepsQuorum(during func()) {
 		}
 		return nil
 	}, nil)
+
 	during()
+
 	require.False(c.t, hasLostQuorum.Load(), "a second member was evicted")
 }
 
@@ -82,38 +49,38 @@ func (c plainCluster) requireQueueKeepsQuorum(during func()) {
 func (c plainCluster) addSingleDatabase(node string) {
 	owners := []kube.Owner{{APIVersion: "postgresql.cnpg.io/v1", Kind: "Cluster", Name: "db", Controller: true}}
 	labels := map[string]string{"cnpg.io/cluster": "db"}
-	c.k.AddPod(kube.Pod{Node: node, Meta: kube.Meta{Name: "db-1", Labels: labels, Owners: owners}})
-	c.k.AddBudget(kube.PodDisruptionBudget{
+	c.k8s.AddPod(kube.Pod{Node: node, Meta: kube.Meta{Name: "db-1", Labels: labels, Owners: owners}})
+	c.k8s.AddBudget(kube.PodDisruptionBudget{
 		Meta:     kube.Meta{Name: "db-primary", Owners: owners},
 		Selector: &kube.Selector{MatchLabels: labels}, MinAvailable: "1",
 	})
 }
 
-// countEvictions counts the evictions of the pods whose NAMESPACE/NAME starts with prefix.
-func (c plainCluster) countEvictions(prefix string) int {
-	return len(slices.DeleteFunc(c.Calls(), func(call fakes.Call) bool {
-		return call.Op != fakes.KubeEvict || !strings.HasPrefix(call.Name, prefix)
-	}))
-}
-
 func TestPodsOfADeferredNodeReturnBeforeTheNextDrain(t *testing.T) {
-	for name, prepare := range map[string]func(plainCluster){
-		"no drain gives up":       func(c plainCluster) { c.addQueue(0) },
-		"a database blocks":       func(c plainCluster) { c.addQueue(0); c.addSingleDatabase("worker1") },
-		"the members stop slowly": func(c plainCluster) { c.addQueue(25 * time.Minute) },
-		"they outlast the wait":   func(c plainCluster) { c.addQueue(90 * time.Minute) },
-		"a check fails after the drain": func(c plainCluster) {
-			c.addQueue(0)
-			c.site.Checks = []ncn.Check{{Name: "spare", Before: ncn.Shutdown, Run: func(context.Context, ncn.Task) error {
-				return ncn.Permanent(errors.New("not now"))
-			}}}
+	tests := map[string]func(plainCluster){
+		"no drain gives up": func(c plainCluster) { c.addQueue() },
+		"a database blocks": func(c plainCluster) {
+			c.addQueue()
+			c.addSingleDatabase("worker1")
 		},
-	} {
+		"the members stop slowly": func(c plainCluster) { c.addSlowQueue(25 * time.Minute) },
+		"they outlast the wait":   func(c plainCluster) { c.addSlowQueue(90 * time.Minute) },
+		"a check fails after the drain": func(c plainCluster) {
+			c.addQueue()
+			refuse := func(context.Context, ncn.Task) error { return ncn.Permanent(errors.New("not now")) }
+			c.site.Checks = []ncn.Check{{Name: "spare", Before: ncn.Shutdown, Run: refuse}}
+		},
+	}
+
+	for name, prepare := range tests {
 		t.Run(name, func(t *testing.T) {
-			onKubeadm(t, 3, func(t *testing.T, c plainCluster) {
-				prepare(c)
-				c.requireQueueKeepsQuorum(func() { _ = c.runNight(c.newTimer(threeWorkers...)) })
-				require.NotZero(t, c.countEvictions("queue/queue-1"), "the next node has had its turn")
+			synctest.Test(t, func(t *testing.T) {
+				cluster := newPlainCluster(t, kubeadmWithWorkers(3))
+				prepare(cluster)
+
+				cluster.requireQueueKeepsQuorum(func() { _ = cluster.runNight(cluster.newTimer(threeWorkers...)) })
+
+				require.NotZero(t, cluster.countEvictions("queue/queue-1"), "the next node has had its turn")
 			})
 		})
 	}
@@ -121,125 +88,113 @@ func TestPodsOfADeferredNodeReturnBeforeTheNextDrain(t *testing.T) {
 
 func TestAbandonedDrainOfAnyRequestAwaitsItsPods(t *testing.T) {
 	for _, op := range []ncn.Op{ncn.OpReboot, ncn.OpDrain} {
-		onKubeadm(t, 3, func(t *testing.T, c plainCluster) {
-			c.addQueue(0)
-			c.addSingleDatabase("worker1")
+		t.Run(string(op), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				cluster := newPlainCluster(t, kubeadmWithWorkers(3))
+				cluster.addQueue()
+				cluster.addSingleDatabase("worker1")
 
-			require.Error(t, c.jobs.Run(t.Context(), ncn.Spec{Op: op, Hosts: []string{"worker1"}}))
-			require.Equal(t, 1, c.countEvictions("queue/queue-0"), op)
-			require.Equal(t, 3, c.countServing("queue"), op)
-			require.False(t, c.isCordoned("worker1"), op)
+				require.Error(t, cluster.jobs.Run(t.Context(), ncn.Spec{Op: op, Hosts: []string{"worker1"}}))
+				require.Equal(t, 1, cluster.countEvictions("queue/queue-0"))
+				require.Equal(t, 3, cluster.countServing("queue"))
+				require.False(t, cluster.isCordoned("worker1"))
+			})
 		})
-	}
-}
-
-// breakReplacements lets each new pod of a namespace crash at once, as after its Secret was
-// deleted. The result repairs them.
-func (c plainCluster) breakReplacements(namespace string) (repair func()) {
-	var isRepaired atomic.Bool
-	original := c.podsIn(namespace)
-	breakPods := func(status string) {
-		for _, p := range c.podsIn(namespace) {
-			isOriginal := slices.ContainsFunc(original, func(o kube.Pod) bool { return o.UID == p.UID })
-			if !isOriginal && p.Phase == kube.Running && p.Conditions[0].Status != status {
-				c.k.ChangePod(p.Ref(), func(p *kube.Pod) { p.Conditions[0].Status = status })
-			}
-		}
-	}
-	c.OnCall(func(fakes.Call) error {
-		if !isRepaired.Load() {
-			breakPods("False")
-		}
-		return nil
-	}, nil)
-	return func() {
-		isRepaired.Store(true)
-		breakPods("True")
 	}
 }
 
 func TestWorkloadThatDoesNotRecoverFromAnAbandonedDrainHaltsTheJob(t *testing.T) {
 	for _, op := range []ncn.Op{ncn.OpReboot, ncn.OpDrain} {
-		onKubeadm(t, 4, func(t *testing.T, c plainCluster) {
-			c.addQueue(0)
-			c.addSingleDatabase("worker1")
-			repair := c.breakReplacements("queue")
-			spec := ncn.Spec{Op: op, Hosts: threeWorkers[:2]}
-			spec.Policy.MaxConcurrent, spec.Policy.MaxUnavailable.Count = 1, 3
-			spec.Policy.Budget.Total.Count = 2
+		t.Run(string(op), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				cluster := newPlainCluster(t, kubeadmWithWorkers(4))
+				cluster.addQueue()
+				cluster.addSingleDatabase("worker1")
+				repair := cluster.breakReplacements("queue")
+				spec := ncn.Spec{Op: op, Hosts: threeWorkers[:2]}
+				spec.Policy.MaxConcurrent = 1
+				spec.Policy.MaxUnavailable.Count = 3
+				spec.Policy.Budget.Total.Count = 2
 
-			require.ErrorContains(t, c.jobs.Run(t.Context(), spec), "queue/queue")
-			require.Zero(t, c.countEvictions("queue/queue-1"), op)
-			require.False(t, c.isCordoned("worker1"), op)
+				require.ErrorContains(t, cluster.jobs.Run(t.Context(), spec), "queue/queue")
+				require.Zero(t, cluster.countEvictions("queue/queue-1"))
+				require.False(t, cluster.isCordoned("worker1"))
 
-			repair()
-			c.k.RemoveBudget("default", "db-primary")
-			require.NoError(t, c.jobs.Continue(t.Context(), c.lastJob().ID))
-			require.NoError(t, c.jobs.Execute(t.Context(), c.lastJob().ID))
+				repair()
+				cluster.k8s.RemoveBudget("default", "db-primary")
+				require.NoError(t, cluster.continueJob(cluster.lastJob().ID))
+			})
 		})
 	}
 }
 
 func TestTimerWaitsForTheWorkloadsOfAnAbandonedDrain(t *testing.T) {
-	onKubeadm(t, 3, func(t *testing.T, c plainCluster) {
-		c.addQueue(0)
-		c.addSingleDatabase("worker1")
-		repair := c.breakReplacements("queue")
-		timer := c.newTimer(threeWorkers...)
+	synctest.Test(t, func(t *testing.T) {
+		cluster := newPlainCluster(t, kubeadmWithWorkers(3))
+		cluster.addQueue()
+		cluster.addSingleDatabase("worker1")
+		repair := cluster.breakReplacements("queue")
+		timer := cluster.newTimer(threeWorkers...)
 
-		require.ErrorAs(t, c.runNight(timer), new(*ncn.TimerBlockedError))
-		require.Empty(t, c.listRebooted())
+		require.ErrorAs(t, cluster.runNight(timer), new(*ncn.TimerBlockedError))
+		require.Empty(t, cluster.listRebooted())
 
 		repair()
-		require.ErrorIs(t, c.runNight(timer), lifecycle.Deferred)
-		require.Equal(t, threeWorkers[1:], c.listRebooted())
+		require.ErrorIs(t, cluster.runNight(timer), lifecycle.Deferred)
+		require.Equal(t, threeWorkers[1:], cluster.listRebooted())
 	})
 }
 
-// The drain evicts nothing, so a replica that fails elsewhere meanwhile is not its doing.
+// The drain evicts nothing, so it is not responsible for a replica that fails elsewhere meanwhile.
 func TestBlockedDrainDoesNotWaitForPodsThatItHasSpared(t *testing.T) {
-	onKubeadm(t, 4, func(t *testing.T, c plainCluster) {
-		c.addQueue(0)
-		addBlockingBudget(c.k, "worker1")
-		time.AfterFunc(time.Minute, func() { c.setReady("queue", "worker2", "False") })
+	synctest.Test(t, func(t *testing.T) {
+		cluster := newPlainCluster(t, kubeadmWithWorkers(4))
+		cluster.addQueue()
+		addBlockingBudget(cluster.k8s, "worker1")
+		time.AfterFunc(time.Minute, func() { cluster.setReady("queue", "worker2", "False") })
 
-		_, err := c.newTimer("worker1", "worker4").Run(t.Context())
+		_, err := cluster.newTimer("worker1", "worker4").Run(t.Context())
+
 		require.ErrorIs(t, err, lifecycle.Deferred)
-		require.Equal(t, []string{"worker4"}, c.listRebooted())
+		require.Equal(t, []string{"worker4"}, cluster.listRebooted())
 	})
 }
 
 func TestOperatorsPodMustEndBeforeTheNextDrain(t *testing.T) {
-	onKubeadm(t, 3, func(t *testing.T, c plainCluster) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := newPlainCluster(t, kubeadmWithWorkers(3))
 		owner := kube.Owner{
 			APIVersion: "core.strimzi.io/v1beta2",
 			Kind:       "StrimziPodSet",
 			Name:       "kafka",
 			Controller: true,
 		}
-		pod := c.k.AddPod(kube.Pod{
+		pod := cluster.k8s.AddPod(kube.Pod{
 			Node: "worker1", GracePeriod: 2 * time.Hour, Meta: kube.Meta{Name: "kafka-0", Owners: []kube.Owner{owner}},
 		})
-		c.k.SetPodStopTime(pod.Ref(), 2*time.Hour)
+		cluster.k8s.SetPodStopTime(pod.Ref(), 2*time.Hour)
 
-		require.Error(t, c.jobs.Run(t.Context(), ncn.Spec{Op: ncn.OpReboot, Hosts: threeWorkers}))
-		require.Empty(t, c.listRebooted())
+		require.Error(t, cluster.jobs.Run(t.Context(), ncn.Spec{Op: ncn.OpReboot, Hosts: threeWorkers}))
+		require.Empty(t, cluster.listRebooted())
 	})
 }
 
 func TestTimerDoesNotRepeatAHopelessDrainEveryHour(t *testing.T) {
-	onKubeadm(t, 3, func(t *testing.T, c plainCluster) {
-		c.addQueue(0)
-		c.addSingleDatabase("worker1")
-		timer := c.newTimer("worker1")
+	synctest.Test(t, func(t *testing.T) {
+		cluster := newPlainCluster(t, kubeadmWithWorkers(3))
+		cluster.addQueue()
+		cluster.addSingleDatabase("worker1")
+		timer := cluster.newTimer("worker1")
+
 		for night := range 3 {
-			require.ErrorIs(t, c.runNight(timer), lifecycle.Deferred)
-			require.Equal(t, night+1, c.countEvictions("queue/queue-0"), "evictions of a bystander")
+			require.ErrorIs(t, cluster.runNight(timer), lifecycle.Deferred)
+			require.Equal(t, night+1, cluster.countEvictions("queue/queue-0"), "evictions of a bystander")
 		}
 
 		_, err := timer.Run(t.Context())
 		require.ErrorIs(t, err, lifecycle.Deferred)
-		c.k.RemoveBudget("default", "db-primary")
+
+		cluster.k8s.RemoveBudget("default", "db-primary")
 		_, err = timer.Run(t.Context())
 		require.NoError(t, err, "the same night, once the budget is gone")
 	})
@@ -247,43 +202,49 @@ func TestTimerDoesNotRepeatAHopelessDrainEveryHour(t *testing.T) {
 
 // Two pinned pods share a budget. It allows one eviction again after each abandoned drain.
 func TestBudgetThatBlocksTheSecondPodIsRetriedOnceADay(t *testing.T) {
-	onKubeadm(t, 3, func(t *testing.T, c plainCluster) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := newPlainCluster(t, kubeadmWithWorkers(3))
 		labels := map[string]string{"tier": "db"}
 		for _, name := range []string{"orders", "users"} {
-			c.k.AddWorkload(memkube.Workload{
+			cluster.k8s.AddWorkload(memkube.Workload{
 				Kind: "StatefulSet", Namespace: "tenant", Name: name, Labels: labels,
 				Replicas: 1, On: threeWorkers[:1], Pinned: true,
 			})
 		}
-		c.k.AddBudget(kube.PodDisruptionBudget{
+		cluster.k8s.AddBudget(kube.PodDisruptionBudget{
 			Meta:     kube.Meta{Namespace: "tenant", Name: "db"},
 			Selector: &kube.Selector{MatchLabels: labels}, MaxUnavailable: "1",
 		})
-		c.addQueue(0)
+		cluster.addQueue()
 
-		require.ErrorIs(t, c.runNight(c.newTimer("worker1")), lifecycle.Deferred)
-		require.Equal(t, 1, c.countEvictions("queue/queue-0"), "evictions of a bystander")
+		require.ErrorIs(t, cluster.runNight(cluster.newTimer("worker1")), lifecycle.Deferred)
+		require.Equal(t, 1, cluster.countEvictions("queue/queue-0"), "evictions of a bystander")
 	})
 }
 
 func TestAbandonedDrainHoldsBackLaterJobs(t *testing.T) {
 	for _, op := range []ncn.Op{ncn.OpReboot, ncn.OpDrain} {
-		for _, isCanceled := range []bool{false, true} {
-			onKubeadm(t, 4, func(t *testing.T, c plainCluster) {
-				c.addQueue(0)
-				c.addSingleDatabase("worker1")
-				repair := c.breakReplacements("queue")
-				if isCanceled {
-					time.AfterFunc(time.Minute, func() { _ = c.jobs.Cancel(t.Context(), c.lastJob().ID, "test") })
-				}
-				require.Error(t, c.jobs.Run(t.Context(), ncn.Spec{Op: op, Hosts: threeWorkers[:1]}))
+		for outcome, isCanceled := range map[string]bool{"timed out": false, "canceled": true} {
+			t.Run(string(op)+" "+outcome, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					cluster := newPlainCluster(t, kubeadmWithWorkers(4))
+					cluster.addQueue()
+					cluster.addSingleDatabase("worker1")
+					repair := cluster.breakReplacements("queue")
+					if isCanceled {
+						time.AfterFunc(time.Minute, func() {
+							_ = cluster.jobs.Cancel(t.Context(), cluster.lastJob().ID, "test")
+						})
+					}
+					require.Error(t, cluster.jobs.Run(t.Context(), ncn.Spec{Op: op, Hosts: threeWorkers[:1]}))
 
-				timer := c.newTimer("worker2")
-				_, err := timer.Run(t.Context())
-				require.ErrorAs(t, err, new(*ncn.TimerBlockedError), op)
+					timer := cluster.newTimer("worker2")
+					_, err := timer.Run(t.Context())
+					require.ErrorAs(t, err, new(*ncn.TimerBlockedError))
 
-				repair()
-				require.NoError(t, c.runNight(timer), op)
+					repair()
+					require.NoError(t, cluster.runNight(timer))
+				})
 			})
 		}
 	}

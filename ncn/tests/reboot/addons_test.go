@@ -47,17 +47,19 @@ func TestCommonAddOnsSurviveARollingReboot(t *testing.T) {
 	for _, a := range addOns {
 		t.Run(a.AddOn, func(t *testing.T) {
 			require.Equal(t, "passes", a.Reboot)
-			onKubeadm(t, 3, func(t *testing.T, c plainCluster) {
+			synctest.Test(t, func(t *testing.T) {
+				cluster := newPlainCluster(t, kubeadmWithWorkers(3))
 				for _, w := range a.Workloads {
-					c.install(w)
+					cluster.install(w)
 				}
-				before := len(c.podsIn("addon"))
+				before := len(cluster.podsIn("addon"))
 
-				_, err := c.newTimer(threeWorkers...).Run(t.Context())
+				_, err := cluster.newTimer(threeWorkers...).Run(t.Context())
+
 				require.NoError(t, err)
-				require.Equal(t, threeWorkers, c.listRebooted())
-				require.Len(t, c.podsIn("addon"), before)
-				for _, p := range c.podsIn("addon") {
+				require.Equal(t, threeWorkers, cluster.listRebooted())
+				require.Len(t, cluster.podsIn("addon"), before)
+				for _, p := range cluster.podsIn("addon") {
 					isReady, why := p.Ready()
 					require.True(t, isReady, "%s: %s", p.Name, why)
 				}
@@ -66,7 +68,7 @@ func TestCommonAddOnsSurviveARollingReboot(t *testing.T) {
 	}
 }
 
-// install puts the first replica on worker1.
+// install adds a workload and its PodDisruptionBudget. The first replica runs on worker1.
 func (c plainCluster) install(w addOnWorkload) {
 	workload := memkube.Workload{
 		Kind: w.Kind, Namespace: "addon", Name: w.Name, Replicas: w.Replicas, On: threeWorkers[:w.Replicas],
@@ -76,7 +78,7 @@ func (c plainCluster) install(w addOnWorkload) {
 		workload.EmptyDirs = []string{"tmp"}
 	}
 	if slices.Contains([]string{"Deployment", "StatefulSet", "DaemonSet"}, w.Kind) {
-		c.k.AddWorkload(workload)
+		c.k8s.AddWorkload(workload)
 	} else {
 		c.runOperator(workload)
 	}
@@ -88,11 +90,12 @@ func (c plainCluster) install(w addOnWorkload) {
 	switch {
 	case w.MinAvailable > 0:
 		budget.MinAvailable = strconv.Itoa(w.MinAvailable)
-		c.k.AddBudget(budget)
+		c.k8s.AddBudget(budget)
 	case w.MaxUnavailable > 0:
 		budget.MaxUnavailable = strconv.Itoa(w.MaxUnavailable)
-		c.k.AddBudget(budget)
+		c.k8s.AddBudget(budget)
 	}
+
 	if w.Needs != "" {
 		c.makeDependent(w.Name, w.Needs)
 	}
@@ -104,7 +107,7 @@ func (c plainCluster) runOperator(w memkube.Workload) {
 	owner := kube.Owner{APIVersion: "example.org/v1", Kind: w.Kind, Name: w.Name, UID: w.Name, Controller: true}
 	reconcile := func() {
 		for i, node := range w.On {
-			pod := c.k.AddPod(kube.Pod{
+			pod := c.k8s.AddPod(kube.Pod{
 				Meta: kube.Meta{
 					Namespace: w.Namespace, Name: fmt.Sprint(w.Name, "-", i), Owners: []kube.Owner{owner},
 					Labels: map[string]string{"app": w.Name},
@@ -112,33 +115,35 @@ func (c plainCluster) runOperator(w memkube.Workload) {
 				HostPaths: w.HostPaths, Conditions: []kube.Condition{{Type: "Ready", Status: "False"}},
 			})
 			if pod.Node == "" && !c.isCordoned(node) {
-				c.k.ChangePod(pod.Ref(), func(p *kube.Pod) { p.Node, p.Conditions[0].Status = node, "True" })
+				c.k8s.ChangePod(pod.Ref(), func(p *kube.Pod) { p.Node, p.Conditions[0].Status = node, "True" })
 			}
 		}
 	}
+
 	reconcile()
-	c.simulate(reconcile)
+	c.every(time.Second, reconcile)
 }
 
 // makeDependent lets the pods of an agent crash if they start while their server is away.
 func (c plainCluster) makeDependent(agent, server string) {
 	isCrashing := map[string]bool{}
-	c.simulate(func() {
+	c.every(time.Second, func() {
 		isServerUp := c.countServing(server) > 0
 		for _, p := range c.listPods(agent) {
 			isReady, _ := p.Ready()
 			switch {
 			case isServerUp && isCrashing[p.Name]:
-				c.k.SetCrashLoop(p.Ref(), 0)
+				c.k8s.SetCrashLoop(p.Ref(), 0)
 				isCrashing[p.Name] = false
 			case !isServerUp && !isReady && !isCrashing[p.Name]:
-				c.k.SetCrashLoop(p.Ref(), time.Millisecond)
+				c.k8s.SetCrashLoop(p.Ref(), time.Millisecond)
 				isCrashing[p.Name] = true
 			}
 		}
 	})
 }
 
+// addPinnedServer adds the StatefulSet "server", whose only pod is tied to worker1.
 func (c plainCluster) addPinnedServer() {
 	c.install(addOnWorkload{Name: "server", Kind: "StatefulSet", Replicas: 1, TiedToNode: true})
 }
@@ -147,50 +152,59 @@ func (c plainCluster) addPinnedServer() {
 // pins that server to the rebooted node, the server waits for the uncordon, and the uncordon for
 // the agent.
 func TestDaemonSetThatNeedsAPodOfItsOwnNodeLetsTheNodeReturn(t *testing.T) {
-	onKubeadm(t, 3, func(t *testing.T, c plainCluster) {
-		c.addPinnedServer()
-		c.install(addOnWorkload{Name: "agent", Kind: "DaemonSet", Needs: "server"})
+	synctest.Test(t, func(t *testing.T) {
+		cluster := newPlainCluster(t, kubeadmWithWorkers(3))
+		cluster.addPinnedServer()
+		cluster.install(addOnWorkload{Name: "agent", Kind: "DaemonSet", Needs: "server"})
 
-		_, err := c.newTimer("worker1", "worker2").Run(t.Context())
+		_, err := cluster.newTimer("worker1", "worker2").Run(t.Context())
+
 		require.NoError(t, err)
-		require.Equal(t, 1, c.countServing("server"))
-		require.Equal(t, threeWorkers[:2], c.listRebooted())
+		require.Equal(t, 1, cluster.countServing("server"))
+		require.Equal(t, threeWorkers[:2], cluster.listRebooted())
 	})
 }
 
 func TestBrokenDaemonSetBesideAPinnedPodCordonsTheNodeAgain(t *testing.T) {
-	onKubeadm(t, 3, func(t *testing.T, c plainCluster) {
-		c.addPinnedServer()
-		c.addAgent()
-		c.afterStep("reboot", func(node string) { c.setCrashLoop("network", node, time.Second) })
+	synctest.Test(t, func(t *testing.T) {
+		cluster := newPlainCluster(t, kubeadmWithWorkers(3))
+		cluster.addPinnedServer()
+		cluster.addAgent()
+		cluster.afterStep("reboot", func(node string) { cluster.setCrashLoop("network", node, time.Second) })
 
-		require.ErrorAs(t, c.runNight(c.newTimer("worker1", "worker2")), new(*ncn.TimerBlockedError))
-		require.True(t, c.isCordoned("worker1"))
-		require.Equal(t, threeWorkers[:1], c.listRebooted())
+		require.ErrorAs(t, cluster.runNight(cluster.newTimer("worker1", "worker2")), new(*ncn.TimerBlockedError))
+		require.True(t, cluster.isCordoned("worker1"))
+		require.Equal(t, threeWorkers[:1], cluster.listRebooted())
 	})
 }
 
 func TestSlowDaemonSetIsAwaitedBeforeTheUncordon(t *testing.T) {
-	for name, tt := range map[string]struct {
+	tests := map[string]struct {
 		isPinned bool
 		takes    time.Duration // from the reboot
 	}{
-		"beside a pinned pod":  {true, 6 * time.Minute},
-		"without a pinned pod": {false, 14 * time.Minute},
-	} {
-		onKubeadm(t, 3, func(t *testing.T, c plainCluster) {
-			if tt.isPinned {
-				c.addPinnedServer()
-			}
-			c.addAgent()
-			c.afterStep("reboot", func(node string) {
-				c.setCrashLoop("network", node, time.Millisecond)
-				time.AfterFunc(tt.takes, func() {
-					assert.True(t, c.isCordoned(node), name)
-					c.setCrashLoop("network", node, 0)
+		"beside a pinned pod":  {isPinned: true, takes: 6 * time.Minute},
+		"without a pinned pod": {takes: 14 * time.Minute},
+	}
+
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				cluster := newPlainCluster(t, kubeadmWithWorkers(3))
+				if tt.isPinned {
+					cluster.addPinnedServer()
+				}
+				cluster.addAgent()
+				cluster.afterStep("reboot", func(node string) {
+					cluster.setCrashLoop("network", node, time.Millisecond)
+					time.AfterFunc(tt.takes, func() {
+						assert.True(t, cluster.isCordoned(node))
+						cluster.setCrashLoop("network", node, 0)
+					})
 				})
+
+				require.NoError(t, ncn.Reboot(t.Context(), cluster.site.Host("worker1")))
 			})
-			require.NoError(t, ncn.Reboot(t.Context(), c.site.Host("worker1")), name)
 		})
 	}
 }
@@ -198,20 +212,27 @@ func TestSlowDaemonSetIsAwaitedBeforeTheUncordon(t *testing.T) {
 // By default, Cilium taints each node whose agent is not ready, and so each dead node. That taint
 // must not make the last live worker look like a pool of its own.
 func TestLastWorkerStaysBesideADeadWorkerThatCiliumHasTainted(t *testing.T) {
-	for _, taints := range [][]kube.Taint{
-		nil,
-		{{Key: "node.cilium.io/agent-not-ready", Effect: "NoSchedule"}},
-		{{Key: "ignore-taint.cluster-autoscaler.kubernetes.io/cilium-agent-not-ready", Effect: "NoSchedule"}},
-	} {
-		onKubeadm(t, 2, func(t *testing.T, c plainCluster) {
-			timer := c.newTimer("worker1")
-			c.k.RemoveBudget("default", "web")
-			c.Machine("worker2").PowerOff()
-			time.Sleep(time.Hour)
-			c.k.ChangeNode("worker2", func(n *kube.Node) { n.Taints = append(n.Taints, taints...) })
+	tests := map[string][]kube.Taint{
+		"no taint":      nil,
+		"default taint": {{Key: "node.cilium.io/agent-not-ready", Effect: "NoSchedule"}},
+		"taint for the autoscaler": {
+			{Key: "ignore-taint.cluster-autoscaler.kubernetes.io/cilium-agent-not-ready", Effect: "NoSchedule"},
+		},
+	}
 
-			require.ErrorIs(t, c.runNight(timer), lifecycle.Deferred)
-			require.Empty(t, c.listRebooted(), taints)
+	for name, taints := range tests {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				cluster := newPlainCluster(t, kubeadmWithWorkers(2))
+				timer := cluster.newTimer("worker1")
+				cluster.k8s.RemoveBudget("default", "web")
+				cluster.Machine("worker2").PowerOff()
+				time.Sleep(time.Hour)
+				cluster.k8s.ChangeNode("worker2", func(n *kube.Node) { n.Taints = append(n.Taints, taints...) })
+
+				require.ErrorIs(t, cluster.runNight(timer), lifecycle.Deferred)
+				require.Empty(t, cluster.listRebooted())
+			})
 		})
 	}
 }
@@ -228,55 +249,69 @@ func (w withoutEtcdPods) Pods(ctx context.Context, q kube.PodQuery) (kube.PodLis
 // Kubespray's documented layout has two control-plane nodes, and the third etcd member on a worker.
 func TestThirdMemberOfEtcdOnAWorkerCounts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := rig.NewClusterWithViolations(t, fakes.Layout{Kubeadm: true, Masters: 2, Workers: 3},
+		cluster := rig.NewClusterWithViolations(t, fakes.Layout{Kubeadm: true, Masters: 2, Workers: 3},
 			"the fakes do not know the etcd member on the worker", "etcd loses its quorum: it has only two members")
 		members := []string{"master1", "master2", "worker1"}
 		for _, node := range members {
-			require.NoError(t, c.Machine(node).PutFile("/etc/systemd/system/etcd.service", fakes.File{Mode: 0o644}))
+			const unit = "/etc/systemd/system/etcd.service"
+			require.NoError(t, cluster.Machine(node).PutFile(unit, fakes.File{Mode: 0o644}))
 		}
-		site := rig.PlainSite(c)
-		site.Kube, site.Inventory = withoutEtcdPods{c.Kube()}, kube.Inventory{API: c.Kube()}
+		site := rig.PlainSite(cluster)
+		site.Kube = withoutEtcdPods{cluster.Kube()}
+		site.Inventory = kube.Inventory{API: cluster.Kube()}
+
 		require.ErrorIs(t, ncn.Reboot(t.Context(), site.Host("worker1")), lifecycle.Precondition)
 
 		asMaster := map[string]lifecycle.Node{"worker1": {Role: lifecycle.Master}}
-		site.Inventory = kube.Inventory{API: c.Kube(), Overrides: asMaster}
+		site.Inventory = kube.Inventory{API: cluster.Kube(), Overrides: asMaster}
 		for _, node := range members {
 			require.NoError(t, ncn.Reboot(t.Context(), site.Host(node)))
 		}
 
-		c.Machine("worker1").Crash()
+		cluster.Machine("worker1").Crash()
 		require.ErrorIs(t, ncn.Reboot(t.Context(), site.Host("master1")), lifecycle.Precondition)
 	})
 }
 
 // KubeVirt restarts an evicted machine that does not migrate as a new object of the same name.
 func TestVirtualMachineThatDoesNotStartAgainStopsTheJob(t *testing.T) {
-	for ready, want := range map[string][]string{
-		"True": {"worker1", "worker2"}, "False": {"worker1"}, "no pod": {"worker1"},
-	} {
-		onKubeadm(t, 3, func(t *testing.T, c plainCluster) {
-			start := func(node, uid, ready string) {
-				owner := kube.Owner{
-					APIVersion: "kubevirt.io/v1",
-					Kind:       "VirtualMachineInstance",
-					Name:       "vm",
-					UID:        uid,
-					Controller: true,
-				}
-				c.k.AddPod(kube.Pod{
-					Node: node, Meta: kube.Meta{Name: "launcher-" + uid, Owners: []kube.Owner{owner}},
-					Conditions: []kube.Condition{{Type: "Ready", Status: ready}},
-				})
-			}
-			start("worker1", "first", "True")
-			c.afterStep("drain", func(string) {
-				if ready != "no pod" {
-					start("worker3", "second", ready)
-				}
-			})
+	tests := map[string]struct {
+		ready        string // the Ready condition of the new pod; empty if there is none
+		wantRebooted []string
+	}{
+		"it starts":       {ready: "True", wantRebooted: []string{"worker1", "worker2"}},
+		"it is not ready": {ready: "False", wantRebooted: []string{"worker1"}},
+		"it gets no pod":  {wantRebooted: []string{"worker1"}},
+	}
 
-			_, _ = c.newTimer("worker1", "worker2").Run(t.Context())
-			require.Equal(t, want, c.listRebooted())
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				cluster := newPlainCluster(t, kubeadmWithWorkers(3))
+				start := func(node, uid, ready string) {
+					owner := kube.Owner{
+						APIVersion: "kubevirt.io/v1",
+						Kind:       "VirtualMachineInstance",
+						Name:       "vm",
+						UID:        uid,
+						Controller: true,
+					}
+					cluster.k8s.AddPod(kube.Pod{
+						Node: node, Meta: kube.Meta{Name: "launcher-" + uid, Owners: []kube.Owner{owner}},
+						Conditions: []kube.Condition{{Type: "Ready", Status: ready}},
+					})
+				}
+				start("worker1", "first", "True")
+				cluster.afterStep("drain", func(string) {
+					if tt.ready != "" {
+						start("worker3", "second", tt.ready)
+					}
+				})
+
+				_, _ = cluster.newTimer("worker1", "worker2").Run(t.Context())
+
+				require.Equal(t, tt.wantRebooted, cluster.listRebooted())
+			})
 		})
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"strconv"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -12,6 +13,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/memkube"
+	"github.com/ncnkit/lifecycle/internal/test/rig"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/kube"
@@ -27,6 +29,11 @@ func canaryPolicy() rollout.Policy {
 		Waves:          rollout.Waves{Soak: lifecycle.Duration(30 * time.Minute)},
 		MaxUnavailable: rollout.IntOrPercent{Count: 2},
 	}
+}
+
+// canaryReboot returns a spec that reboots three workers, with worker1 as the canary.
+func canaryReboot() ncn.Spec {
+	return ncn.Spec{Op: ncn.OpReboot, Hosts: threeWorkers, Policy: canaryPolicy()}
 }
 
 // installUpdate makes every job call effect on each drained node. The returned function lists the
@@ -51,31 +58,11 @@ func (c plainCluster) installUpdate(effect func(node string)) (listUpdated func(
 	}
 }
 
-// after calls f once, unless the test ends first.
-func (c plainCluster) after(delay time.Duration, f func()) {
-	timer := time.AfterFunc(delay, f)
-	c.t.Cleanup(func() { timer.Stop() })
-}
-
-// every calls f repeatedly, until the test ends.
-func (c plainCluster) every(interval time.Duration, f func()) {
-	go func() {
-		for {
-			select {
-			case <-c.t.Context().Done():
-				return
-			case <-time.After(interval):
-				f()
-			}
-		}
-	}()
-}
-
 // addRestarts raises the restart count of a namespace's pods on a node.
 func (c plainCluster) addRestarts(namespace, node string, count int) {
 	for _, pod := range c.podsIn(namespace) {
 		if pod.Node == node {
-			c.k.ChangePod(pod.Ref(), func(p *kube.Pod) { p.Restarts += count })
+			c.k8s.ChangePod(pod.Ref(), func(p *kube.Pod) { p.Restarts += count })
 		}
 	}
 }
@@ -88,18 +75,13 @@ func (c plainCluster) runFor(d time.Duration, spec ncn.Spec) (id string) {
 	return c.lastJob().ID
 }
 
-func (c plainCluster) continueJob(id string) error {
-	require.NoError(c.t, c.jobs.Continue(c.t.Context(), id))
-	return c.jobs.Execute(c.t.Context(), id)
-}
-
 // The rows are those of the table in docs/guides/rollouts.md. A node is back in service about 5
 // minutes after its update, so its soak covers at least the 10th to the 30th minute.
 func TestBadUpdateStopsAtItsCanary(t *testing.T) {
 	agentCrashesEvery := func(lifetime time.Duration) func(plainCluster, string) {
 		return func(c plainCluster, node string) { c.setCrashLoop("network", node, lifetime) }
 	}
-	for _, tc := range []struct {
+	tests := []struct {
 		name       string
 		op         ncn.Op
 		before     func(c plainCluster) // runs an hour before the job
@@ -118,20 +100,20 @@ func TestBadUpdateStopsAtItsCanary(t *testing.T) {
 		{name: "a DaemonSet crashes every 5 seconds", op: ncn.OpReboot, effect: agentCrashesEvery(5 * time.Second)},
 		{name: "a DaemonSet crashes every 90 seconds", op: ncn.OpReboot, effect: agentCrashesEvery(90 * time.Second)},
 		{name: "a DaemonSet crashes every 5 minutes", op: ncn.OpReboot, effect: agentCrashesEvery(5 * time.Minute)},
-		{name: "a DaemonSet crashes after a maintenance", op: ncn.OpMaintain, effect: agentCrashesEvery(5 * time.Minute)},
+		{name: "a DaemonSet crashes after maintenance", op: ncn.OpMaintain, effect: agentCrashesEvery(5 * time.Minute)},
 		{
 			name: "a DaemonSet with old restarts crashes", op: ncn.OpReboot,
 			before: func(c plainCluster) { c.addRestarts("network", "master1", 40) },
 			effect: agentCrashesEvery(5 * time.Minute),
 		},
 		{name: "a static pod crashes", op: ncn.OpReboot, effect: func(c plainCluster, node string) {
-			c.k.SetCrashLoop(kube.PodRef{Namespace: "kube-system", Name: "kube-scheduler-" + node}, 5*time.Minute)
+			c.k8s.SetCrashLoop(kube.PodRef{Namespace: "kube-system", Name: "kube-scheduler-" + node}, 5*time.Minute)
 		}},
 		{name: "the runtime starts no new pods", op: ncn.OpMaintain, effect: func(c plainCluster, node string) {
-			c.k.BreakRuntime(node)
+			c.k8s.BreakRuntime(node)
 		}},
-		{name: "the runtime starts no pods after a reboot", op: ncn.OpReboot, effect: func(c plainCluster, node string) {
-			c.k.BreakRuntime(node)
+		{name: "no pods start after a reboot", op: ncn.OpReboot, effect: func(c plainCluster, node string) {
+			c.k8s.BreakRuntime(node)
 		}},
 
 		{name: "a pod restarts once", op: ncn.OpReboot, isHarmless: true, effect: func(c plainCluster, node string) {
@@ -140,7 +122,7 @@ func TestBadUpdateStopsAtItsCanary(t *testing.T) {
 		{
 			name: "each container of a pod restarts once", op: ncn.OpReboot, isHarmless: true,
 			before: func(c plainCluster) {
-				c.k.AddWorkload(memkube.Workload{
+				c.k8s.AddWorkload(memkube.Workload{
 					Kind: "DaemonSet", Namespace: "storage", Name: "csi",
 					Containers: []kube.Container{{Name: "driver"}, {Name: "registrar"}, {Name: "probe"}},
 				})
@@ -157,7 +139,7 @@ func TestBadUpdateStopsAtItsCanary(t *testing.T) {
 				}
 				c.after(20*time.Minute, func() {
 					for _, pod := range c.podsIn("network") {
-						c.k.RemovePod(pod.Ref())
+						c.k8s.RemovePod(pod.Ref())
 					}
 				})
 				c.after(25*time.Minute, func() { c.addRestarts("network", node, 3) }) // a slow start
@@ -171,23 +153,26 @@ func TestBadUpdateStopsAtItsCanary(t *testing.T) {
 			name: "a DaemonSet was crashing every 8 minutes before", op: ncn.OpReboot, isHarmless: true,
 			before: func(c plainCluster) { c.setCrashLoop("network", "master1", 8*time.Minute) },
 		},
-	} {
-		t.Run(tc.name, func(t *testing.T) {
-			onKubeadm(t, 4, func(t *testing.T, c plainCluster) {
-				c.addAgent()
-				if tc.before != nil {
-					tc.before(c)
+	}
+
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				cluster := newPlainCluster(t, kubeadmWithWorkers(4))
+				cluster.addAgent()
+				if tt.before != nil {
+					tt.before(cluster)
 				}
 				time.Sleep(time.Hour)
-				listUpdated := c.installUpdate(func(node string) {
-					if tc.effect != nil {
-						tc.effect(c, node)
+				listUpdated := cluster.installUpdate(func(node string) {
+					if tt.effect != nil {
+						tt.effect(cluster, node)
 					}
 				})
 
-				err := c.jobs.Run(t.Context(), ncn.Spec{Op: tc.op, Hosts: sevenNodes, Policy: canaryPolicy()})
+				err := cluster.jobs.Run(t.Context(), ncn.Spec{Op: tt.op, Hosts: sevenNodes, Policy: canaryPolicy()})
 
-				if tc.isHarmless {
+				if tt.isHarmless {
 					require.NoError(t, err)
 					require.Equal(t, sevenNodes, listUpdated())
 					return
@@ -203,13 +188,16 @@ func TestBadUpdateStopsAtItsCanary(t *testing.T) {
 func TestCanaryThatRestartsDuringItsSoakStopsTheUpdate(t *testing.T) {
 	for _, uptime := range []time.Duration{8 * time.Minute, 15 * time.Minute, 25 * time.Minute} {
 		t.Run(uptime.String(), func(t *testing.T) {
-			onKubeadm(t, 4, func(t *testing.T, c plainCluster) {
-				listUpdated := c.installUpdate(func(node string) { c.every(uptime, c.Machine(node).Reboot) })
-				timer := c.newTimer(sevenNodes...)
+			synctest.Test(t, func(t *testing.T) {
+				cluster := newPlainCluster(t, kubeadmWithWorkers(4))
+				listUpdated := cluster.installUpdate(func(node string) {
+					cluster.every(uptime, cluster.Machine(node).Reboot)
+				})
+				timer := cluster.newTimer(sevenNodes...)
 				timer.Spec.Policy = canaryPolicy()
 
-				firstNight := c.runNight(timer)
-				secondNight := c.runNight(timer)
+				firstNight := cluster.runNight(timer)
+				secondNight := cluster.runNight(timer)
 
 				require.Error(t, firstNight)
 				require.ErrorAs(t, secondNight, new(*ncn.TimerBlockedError))
@@ -221,101 +209,112 @@ func TestCanaryThatRestartsDuringItsSoakStopsTheUpdate(t *testing.T) {
 
 // One restart may have another cause, so an operator must be able to let the update continue.
 func TestUpdateContinuesAfterTheRestartedCanaryIsUnlocked(t *testing.T) {
-	onKubeadm(t, 4, func(t *testing.T, c plainCluster) {
-		timer := c.newTimer(sevenNodes...)
+	synctest.Test(t, func(t *testing.T) {
+		cluster := newPlainCluster(t, kubeadmWithWorkers(4))
+		timer := cluster.newTimer(sevenNodes...)
 		timer.Spec.Policy = canaryPolicy()
-		c.after(20*time.Minute, c.Machine("master1").Reboot)
-		require.Error(t, c.runNight(timer))
+		cluster.after(20*time.Minute, cluster.Machine("master1").Reboot)
+		require.Error(t, cluster.runNight(timer))
 
-		require.NoError(t, ncn.Unlock(t.Context(), c.site.Host("master1")))
+		require.NoError(t, ncn.Unlock(t.Context(), cluster.site.Host("master1")))
 
-		require.NoError(t, c.runNight(timer))
-		require.ElementsMatch(t, sevenNodes, c.listRebooted())
+		require.NoError(t, cluster.runNight(timer))
+		require.ElementsMatch(t, sevenNodes, cluster.listRebooted())
 	})
 }
 
 func TestJobThatHaltsAfterASoakAdvisesTheUnlock(t *testing.T) {
-	for name, fault := range map[string]func(plainCluster){
+	faults := map[string]func(plainCluster){
 		"the node restarts": func(c plainCluster) { c.Machine("worker1").Reboot() },
 		"a pod restarts":    func(c plainCluster) { c.addRestarts("network", "worker1", 2) },
-	} {
-		t.Run(name, func(t *testing.T) {
-			onKubeadm(t, 3, func(t *testing.T, c plainCluster) {
-				c.addAgent()
-				c.after(20*time.Minute, func() { fault(c) })
-				require.Error(
-					t,
-					c.jobs.Run(t.Context(), ncn.Spec{Op: ncn.OpReboot, Hosts: threeWorkers, Policy: canaryPolicy()}),
-				)
-				id := c.lastJob().ID
-				require.Error(t, c.continueJob(id), "waiting does not clear the failure")
-				require.Equal(t, []string{"worker1"}, c.listRebooted())
+	}
 
-				halted, err := c.jobs.Get(t.Context(), id, job.WithSteps)
+	for name, fault := range faults {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				cluster := newPlainCluster(t, kubeadmWithWorkers(3))
+				cluster.addAgent()
+				cluster.after(20*time.Minute, func() { fault(cluster) })
+				require.Error(t, cluster.jobs.Run(t.Context(), canaryReboot()))
+				id := cluster.lastJob().ID
+				require.Error(t, cluster.continueJob(id), "waiting does not clear the failure")
+				require.Equal(t, []string{"worker1"}, cluster.listRebooted())
+
+				halted, err := cluster.jobs.Get(t.Context(), id, job.WithSteps)
 				require.NoError(t, err)
 				unlock := ncn.Spec{Op: ncn.OpUnlock, Hosts: []string{"worker1"}}
 				require.JSONEq(t, string(job.SubmitAdvice(unlock, "", "").Spec), string(halted.Advice[0].Spec))
-				require.NoError(t, c.jobs.Run(t.Context(), unlock))
+				require.NoError(t, cluster.jobs.Run(t.Context(), unlock))
 
-				require.NoError(t, c.continueJob(id))
-				require.Equal(t, threeWorkers, c.listRebooted())
+				require.NoError(t, cluster.continueJob(id))
+				require.Equal(t, threeWorkers, cluster.listRebooted())
 			})
 		})
 	}
 }
 
 func TestUnlockLetsAWaitingJobGoOn(t *testing.T) {
-	onKubeadm(t, 3, func(t *testing.T, c plainCluster) {
-		c.after(20*time.Minute, c.Machine("worker1").Reboot)
+	synctest.Test(t, func(t *testing.T) {
+		cluster := newPlainCluster(t, kubeadmWithWorkers(3))
+		cluster.after(20*time.Minute, cluster.Machine("worker1").Reboot)
 		done := make(chan error)
 		go func() {
-			done <- c.jobs.Run(t.Context(), ncn.Spec{Op: ncn.OpReboot, Hosts: threeWorkers, Policy: canaryPolicy()})
+			done <- cluster.jobs.Run(t.Context(), canaryReboot())
 		}()
 		time.Sleep(time.Hour)
-		require.Equal(t, []string{"worker1"}, c.listRebooted())
+		require.Equal(t, []string{"worker1"}, cluster.listRebooted())
 
-		require.NoError(t, ncn.Unlock(t.Context(), c.site.Host("worker1")))
+		require.NoError(t, ncn.Unlock(t.Context(), cluster.site.Host("worker1")))
 
 		require.NoError(t, <-done)
-		require.Equal(t, threeWorkers, c.listRebooted())
+		require.Equal(t, threeWorkers, cluster.listRebooted())
 	})
 }
 
 func TestUnlockDuringASoakDoesNotAcceptALaterBoot(t *testing.T) {
 	restartNode := func(c plainCluster) { c.Machine("worker1").Reboot() }
 	restartPod := func(c plainCluster) { c.addRestarts("network", "worker1", 2) }
-	for _, tc := range []struct {
+	tests := []struct {
 		name         string
 		fault        func(plainCluster)
 		faultAt      time.Duration
 		wantRebooted []string
 	}{
-		{"the node restarts before", restartNode, 8 * time.Minute, threeWorkers},
-		{"a pod restarts before", restartPod, 8 * time.Minute, threeWorkers},
-		{"the node restarts afterwards", restartNode, 25 * time.Minute, []string{"worker1"}},
-	} {
-		t.Run(tc.name, func(t *testing.T) {
-			onKubeadm(t, 3, func(t *testing.T, c plainCluster) {
-				c.addAgent()
-				c.after(tc.faultAt, func() { tc.fault(c) })
-				id := c.runFor(15*time.Minute, ncn.Spec{Op: ncn.OpReboot, Hosts: threeWorkers, Policy: canaryPolicy()})
+		{name: "the node restarts before", fault: restartNode, faultAt: 8 * time.Minute, wantRebooted: threeWorkers},
+		{name: "a pod restarts before", fault: restartPod, faultAt: 8 * time.Minute, wantRebooted: threeWorkers},
+		{
+			name:         "the node restarts afterwards",
+			fault:        restartNode,
+			faultAt:      25 * time.Minute,
+			wantRebooted: []string{"worker1"},
+		},
+	}
 
-				require.NoError(t, ncn.Unlock(t.Context(), c.site.Host("worker1")))
-				err := c.jobs.Execute(t.Context(), id)
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				cluster := newPlainCluster(t, kubeadmWithWorkers(3))
+				cluster.addAgent()
+				cluster.after(tt.faultAt, func() { tt.fault(cluster) })
+				id := cluster.runFor(15*time.Minute, canaryReboot())
 
-				require.Equal(t, tc.wantRebooted, c.listRebooted(), err)
+				require.NoError(t, ncn.Unlock(t.Context(), cluster.site.Host("worker1")))
+				err := cluster.jobs.Execute(t.Context(), id)
+
+				require.Equal(t, tt.wantRebooted, cluster.listRebooted(), err)
 			})
 		})
 	}
 }
 
 func TestTimerAdvisesAnUnlockWithoutForceAfterAFailedSoak(t *testing.T) {
-	onKubeadm(t, 3, func(t *testing.T, c plainCluster) {
-		timer := c.newTimer(threeWorkers...)
+	synctest.Test(t, func(t *testing.T) {
+		cluster := newPlainCluster(t, kubeadmWithWorkers(3))
+		timer := cluster.newTimer(threeWorkers...)
 		timer.Spec.Policy = canaryPolicy()
-		c.after(20*time.Minute, c.Machine("worker1").Reboot)
+		cluster.after(20*time.Minute, cluster.Machine("worker1").Reboot)
 
-		err := c.runNight(timer)
+		err := cluster.runNight(timer)
 
 		var blocked *ncn.TimerBlockedError
 		require.ErrorAs(t, err, &blocked)
@@ -326,21 +325,24 @@ func TestTimerAdvisesAnUnlockWithoutForceAfterAFailedSoak(t *testing.T) {
 }
 
 func TestSoakSurvivesARestartOfTheController(t *testing.T) {
-	for name, fault := range map[string]func(plainCluster){
+	faults := map[string]func(plainCluster){
 		"the node restarts": func(c plainCluster) { c.Machine("worker1").Reboot() },
 		"a pod restarts":    func(c plainCluster) { c.addRestarts("network", "worker1", 2) },
-	} {
+	}
+
+	for name, fault := range faults {
 		t.Run(name, func(t *testing.T) {
-			onKubeadm(t, 3, func(t *testing.T, c plainCluster) {
-				c.addAgent()
-				id := c.runFor(15*time.Minute, ncn.Spec{Op: ncn.OpReboot, Hosts: threeWorkers, Policy: canaryPolicy()})
-				fault(c)
+			synctest.Test(t, func(t *testing.T) {
+				cluster := newPlainCluster(t, kubeadmWithWorkers(3))
+				cluster.addAgent()
+				id := cluster.runFor(15*time.Minute, canaryReboot())
+				fault(cluster)
 				time.Sleep(time.Hour)
 
-				err := job.New(c.site.Journal, ncn.Kind(c.site)).Execute(t.Context(), id)
+				err := rig.NewJobService(cluster.site).Execute(t.Context(), id)
 
 				require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(err))
-				require.Equal(t, []string{"worker1"}, c.listRebooted())
+				require.Equal(t, []string{"worker1"}, cluster.listRebooted())
 			})
 		})
 	}
@@ -348,45 +350,57 @@ func TestSoakSurvivesARestartOfTheController(t *testing.T) {
 
 // The window closes during the soak, so the canary passes it, and no other node starts that day.
 func TestNodeThatHasPassedItsSoakIsNotComparedAgain(t *testing.T) {
-	onKubeadm(t, 3, func(t *testing.T, c plainCluster) {
-		c.addAgent()
-		spec := ncn.Spec{Op: ncn.OpReboot, Hosts: threeWorkers, Policy: canaryPolicy()}
+	synctest.Test(t, func(t *testing.T) {
+		cluster := newPlainCluster(t, kubeadmWithWorkers(3))
+		cluster.addAgent()
+		spec := canaryReboot()
 		spec.Policy.Windows = []rollout.Window{{Start: "00:00", End: "00:20"}}
-		id := c.runFor(2*time.Hour, spec)
-		require.Equal(t, []string{"worker1"}, c.listRebooted())
-		c.Machine("worker1").Reboot()
-		c.addRestarts("network", "worker1", 5)
+		id := cluster.runFor(2*time.Hour, spec)
+		require.Equal(t, []string{"worker1"}, cluster.listRebooted())
+		cluster.Machine("worker1").Reboot()
+		cluster.addRestarts("network", "worker1", 5)
 
-		err := job.New(c.site.Journal, ncn.Kind(c.site)).Execute(t.Context(), id)
+		err := rig.NewJobService(cluster.site).Execute(t.Context(), id)
 
 		require.NoError(t, err)
-		require.Equal(t, threeWorkers, c.listRebooted())
+		require.Equal(t, threeWorkers, cluster.listRebooted())
 	})
 }
 
 func TestSoakOfALaterWaveComparesOnlyTheBoot(t *testing.T) {
-	for _, tc := range []struct {
+	tests := []struct {
 		name         string
 		fault        func(plainCluster)
 		wantRebooted []string
 	}{
-		{"the node restarts", func(c plainCluster) { c.Machine("worker2").Reboot() }, threeWorkers[:2]},
-		{"a pod restarts", func(c plainCluster) { c.addRestarts("network", "worker2", 5) }, threeWorkers},
-	} {
-		t.Run(tc.name, func(t *testing.T) {
-			onKubeadm(t, 3, func(t *testing.T, c plainCluster) {
-				c.addAgent()
-				spec := ncn.Spec{Op: ncn.OpReboot, Hosts: threeWorkers, Policy: canaryPolicy()}
+		{
+			name:         "the node restarts",
+			fault:        func(c plainCluster) { c.Machine("worker2").Reboot() },
+			wantRebooted: threeWorkers[:2],
+		},
+		{
+			name:         "a pod restarts",
+			fault:        func(c plainCluster) { c.addRestarts("network", "worker2", 5) },
+			wantRebooted: threeWorkers,
+		},
+	}
+
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				cluster := newPlainCluster(t, kubeadmWithWorkers(3))
+				cluster.addAgent()
+				spec := canaryReboot()
 				spec.Policy.Waves.Size.Count = 1
-				c.afterStep("uncordon", func(node string) {
+				cluster.afterStep("uncordon", func(node string) {
 					if node == "worker2" {
-						c.after(10*time.Minute, func() { tc.fault(c) })
+						cluster.after(10*time.Minute, func() { tt.fault(cluster) })
 					}
 				})
 
-				err := c.jobs.Run(t.Context(), spec)
+				err := cluster.jobs.Run(t.Context(), spec)
 
-				require.Equal(t, tc.wantRebooted, c.listRebooted(), err)
+				require.Equal(t, tt.wantRebooted, cluster.listRebooted(), err)
 			})
 		})
 	}
@@ -395,20 +409,21 @@ func TestSoakOfALaterWaveComparesOnlyTheBoot(t *testing.T) {
 func TestTimerComparesOnlyCanariesOnALaterCall(t *testing.T) {
 	for canaries, wantRebooted := range [][]string{0: threeWorkers, 1: {"worker1"}} {
 		t.Run("canaries="+strconv.Itoa(canaries), func(t *testing.T) {
-			onKubeadm(t, 3, func(t *testing.T, c plainCluster) {
-				timer := c.newTimer(threeWorkers...)
+			synctest.Test(t, func(t *testing.T) {
+				cluster := newPlainCluster(t, kubeadmWithWorkers(3))
+				timer := cluster.newTimer(threeWorkers...)
 				timer.Spec.Policy = canaryPolicy()
 				timer.Spec.Policy.Canary = canaries
 				shortNight := timer
 				shortNight.Spec.Policy.NotAfter = time.Now().Add(20 * time.Minute) // ends during the soak
 				_, err := shortNight.Run(t.Context())
 				require.ErrorIs(t, err, lifecycle.Deferred)
-				c.Machine("worker1").Reboot()
+				cluster.Machine("worker1").Reboot()
 				time.Sleep(24 * time.Hour)
 
 				_, err = timer.Run(t.Context())
 
-				require.Equal(t, wantRebooted, c.listRebooted(), err)
+				require.Equal(t, wantRebooted, cluster.listRebooted(), err)
 			})
 		})
 	}
@@ -416,11 +431,12 @@ func TestTimerComparesOnlyCanariesOnALaterCall(t *testing.T) {
 
 // When the window closes during a soak, the canary is compared with its state of a day ago.
 func TestPodThatCrashesEveryFewHoursDoesNotBlockTheTimer(t *testing.T) {
-	onKubeadm(t, 3, func(t *testing.T, c plainCluster) {
-		c.addAgent()
-		c.setCrashLoop("network", "worker1", 4*time.Hour)
+	synctest.Test(t, func(t *testing.T) {
+		cluster := newPlainCluster(t, kubeadmWithWorkers(3))
+		cluster.addAgent()
+		cluster.setCrashLoop("network", "worker1", 4*time.Hour)
 		time.Sleep(15 * time.Hour) // the last crash was almost 3 hours ago
-		timer := c.newTimer(threeWorkers...)
+		timer := cluster.newTimer(threeWorkers...)
 		timer.Spec.Policy = canaryPolicy()
 		shortNight := timer
 		shortNight.Spec.Policy.NotAfter = time.Now().Add(20 * time.Minute)
@@ -431,22 +447,23 @@ func TestPodThatCrashesEveryFewHoursDoesNotBlockTheTimer(t *testing.T) {
 		_, err = timer.Run(t.Context())
 
 		require.NoError(t, err)
-		require.Equal(t, threeWorkers, c.listRebooted())
+		require.Equal(t, threeWorkers, cluster.listRebooted())
 	})
 }
 
 func TestWaivedCheckIsNotRepeatedForTheSoak(t *testing.T) {
 	for check, wantRebooted := range map[string][]string{"daemonsets": threeWorkers, "static-pods": {"worker1"}} {
 		t.Run(check, func(t *testing.T) {
-			onKubeadm(t, 3, func(t *testing.T, c plainCluster) {
-				c.addAgent()
-				c.installUpdate(func(node string) { c.setCrashLoop("network", node, 5*time.Minute) })
-				spec := ncn.Spec{Op: ncn.OpReboot, Hosts: threeWorkers, Policy: canaryPolicy()}
+			synctest.Test(t, func(t *testing.T) {
+				cluster := newPlainCluster(t, kubeadmWithWorkers(3))
+				cluster.addAgent()
+				cluster.installUpdate(func(node string) { cluster.setCrashLoop("network", node, 5*time.Minute) })
+				spec := canaryReboot()
 				spec.Waive = ncn.Waivers{check: "known to crash"}
 
-				err := c.jobs.Run(t.Context(), spec)
+				err := cluster.jobs.Run(t.Context(), spec)
 
-				require.Equal(t, wantRebooted, c.listRebooted(), err)
+				require.Equal(t, wantRebooted, cluster.listRebooted(), err)
 			})
 		})
 	}
@@ -454,77 +471,82 @@ func TestWaivedCheckIsNotRepeatedForTheSoak(t *testing.T) {
 
 // Each reboot adds to the restart counts, and resets the time for which the pods have been ready.
 func TestRecentRebootIsNotMistakenForAnOldCrashLoop(t *testing.T) {
-	onPlainKubernetes(t, fakes.Layout{Kubeadm: true, Masters: 1, Workers: 3}, func(t *testing.T, c plainCluster) {
-		c.addAgent()
+	synctest.Test(t, func(t *testing.T) {
+		cluster := newPlainCluster(t, fakes.Layout{Kubeadm: true, Masters: 1, Workers: 3})
+		cluster.addAgent()
 		for range 3 {
-			c.Machine("worker1").Reboot()
+			cluster.Machine("worker1").Reboot()
 			time.Sleep(15 * time.Minute)
 		}
-		c.installUpdate(func(node string) { c.setCrashLoop("network", node, 5*time.Minute) })
+		cluster.installUpdate(func(node string) { cluster.setCrashLoop("network", node, 5*time.Minute) })
 
-		err := c.jobs.Run(t.Context(), ncn.Spec{Op: ncn.OpReboot, Hosts: threeWorkers, Policy: canaryPolicy()})
+		err := cluster.jobs.Run(t.Context(), canaryReboot())
 
-		require.Equal(t, []string{"worker1"}, c.listRebooted(), err)
+		require.Equal(t, []string{"worker1"}, cluster.listRebooted(), err)
 	})
 }
 
 // The update's own crash loop is older than the second attempt.
 func TestRetriedCanaryIsComparedWithItsStateBeforeTheFirstAttempt(t *testing.T) {
-	onKubeadm(t, 3, func(t *testing.T, c plainCluster) {
-		c.addAgent()
-		c.afterStep("reboot", func(node string) { c.setCrashLoop("network", node, 5*time.Second) })
-		require.Error(
-			t,
-			c.jobs.Run(t.Context(), ncn.Spec{Op: ncn.OpReboot, Hosts: threeWorkers, Policy: canaryPolicy()}),
-		)
-		c.setCrashLoop("network", "worker1", 5*time.Minute)
+	synctest.Test(t, func(t *testing.T) {
+		cluster := newPlainCluster(t, kubeadmWithWorkers(3))
+		cluster.addAgent()
+		cluster.afterStep("reboot", func(node string) { cluster.setCrashLoop("network", node, 5*time.Second) })
+		require.Error(t, cluster.jobs.Run(t.Context(), canaryReboot()))
+		cluster.setCrashLoop("network", "worker1", 5*time.Minute)
 
-		err := c.continueJob(c.lastJob().ID)
+		err := cluster.continueJob(cluster.lastJob().ID)
 
-		require.Equal(t, []string{"worker1"}, c.listRebooted(), err)
+		require.Equal(t, []string{"worker1"}, cluster.listRebooted(), err)
 	})
 }
 
 // The operator runs the command again, with or without an attempt to correct the update.
 func TestCrashLoopOfAFailedSoakIsNotOldToTheNextJob(t *testing.T) {
-	onKubeadm(t, 3, func(t *testing.T, c plainCluster) {
-		c.addAgent()
-		c.installUpdate(func(node string) { c.setCrashLoop("network", node, 5*time.Minute) })
-		spec := ncn.Spec{Op: ncn.OpReboot, Hosts: threeWorkers, Policy: canaryPolicy()}
+	synctest.Test(t, func(t *testing.T) {
+		cluster := newPlainCluster(t, kubeadmWithWorkers(3))
+		cluster.addAgent()
+		cluster.installUpdate(func(node string) { cluster.setCrashLoop("network", node, 5*time.Minute) })
+		spec := canaryReboot()
 
 		for range 3 {
-			require.Error(t, c.jobs.Run(t.Context(), spec))
+			require.Error(t, cluster.jobs.Run(t.Context(), spec))
 		}
-		require.Equal(t, []string{"worker1", "worker1", "worker1"}, c.listRebooted())
+		require.Equal(t, []string{"worker1", "worker1", "worker1"}, cluster.listRebooted())
 
-		require.NoError(t, ncn.Unlock(t.Context(), c.site.Host("worker1")))
-		require.NoError(t, c.jobs.Run(t.Context(), spec), "the operator has accepted the crash loop")
+		require.NoError(t, ncn.Unlock(t.Context(), cluster.site.Host("worker1")))
+		require.NoError(t, cluster.jobs.Run(t.Context(), spec), "the operator has accepted the crash loop")
 	})
 }
 
 // A scheduled job keeps the nodes that need no work now, because they may need it by its start.
 func TestCanaryWithoutTheUpdateIsReplaced(t *testing.T) {
-	for name, spareFirstNode := range map[string]func(c plainCluster, id string){
+	tests := map[string]func(c plainCluster, id string){
 		"it needs no reboot": func(c plainCluster, _ string) {
 			require.NoError(c.t, c.Machine("worker1").Remove("/run/reboot-required"))
 		},
 		"it is skipped": func(c plainCluster, id string) {
 			require.NoError(c.t, c.jobs.Skip(c.t.Context(), id, "worker1", "bad DIMM"))
 		},
-	} {
+	}
+
+	for name, spareFirstNode := range tests {
 		t.Run(name, func(t *testing.T) {
-			onKubeadm(t, 3, func(t *testing.T, c plainCluster) {
-				listUpdated := c.installUpdate(func(node string) { c.every(15*time.Minute, c.Machine(node).Reboot) })
+			synctest.Test(t, func(t *testing.T) {
+				cluster := newPlainCluster(t, kubeadmWithWorkers(3))
+				listUpdated := cluster.installUpdate(func(node string) {
+					cluster.every(15*time.Minute, cluster.Machine(node).Reboot)
+				})
 				for _, node := range threeWorkers {
-					c.requestReboot(node)
+					cluster.requestReboot(node)
 				}
 				spec := ncn.Spec{Op: ncn.OpReboot, Hosts: threeWorkers, If: ncn.RebootRequired, Policy: canaryPolicy()}
 				spec.Policy.NotBefore = time.Now().Add(time.Hour)
-				id, err := c.jobs.Submit(t.Context(), spec)
+				id, err := cluster.jobs.Submit(t.Context(), spec)
 				require.NoError(t, err)
-				spareFirstNode(c, id)
+				spareFirstNode(cluster, id)
 
-				err = c.jobs.Execute(t.Context(), id)
+				err = cluster.jobs.Execute(t.Context(), id)
 
 				require.Equal(t, []string{"worker2"}, listUpdated(), err)
 			})

@@ -2,6 +2,7 @@ package reboot_test
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -19,18 +20,19 @@ import (
 func TestRebootEvictsAPodWithAFixedNodeOnlyOnce(t *testing.T) {
 	for _, kind := range []string{"Deployment", "StatefulSet"} {
 		t.Run(kind, func(t *testing.T) {
-			onKubeadm(t, 3, func(t *testing.T, c plainCluster) {
-				c.k.AddWorkload(memkube.Workload{
+			synctest.Test(t, func(t *testing.T) {
+				cluster := newPlainCluster(t, kubeadmWithWorkers(3))
+				cluster.k8s.AddWorkload(memkube.Workload{
 					Kind: kind, Namespace: "devices", Name: "gateway", Replicas: 1, NodeName: "worker1",
 				})
 				time.Sleep(time.Hour)
 
-				err := ncn.Reboot(t.Context(), c.site.Host("worker1"))
+				err := ncn.Reboot(t.Context(), cluster.site.Host("worker1"))
 
 				require.NoError(t, err)
-				require.Equal(t, []string{"worker1"}, c.listRebooted())
-				require.Equal(t, 1, c.countEvictions("devices/gateway"))
-				require.Equal(t, 1, c.countServing("gateway"))
+				require.Equal(t, []string{"worker1"}, cluster.listRebooted())
+				require.Equal(t, 1, cluster.countEvictions("devices/gateway"))
+				require.Equal(t, 1, cluster.countServing("gateway"))
 			})
 		})
 	}
@@ -71,7 +73,7 @@ func TestPodWithAFixedNodeDoesNotBlockTheRepairOfADeletedNode(t *testing.T) {
 		time.Sleep(time.Hour)
 
 		require.NoError(t, n.RunAsJob(spec))
-		require.Equal(t, 2, n.Machine.Generation())
+		require.Equal(t, rig.ReinstalledOnce, n.Machine.Generation())
 	})
 }
 

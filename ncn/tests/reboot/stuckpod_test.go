@@ -2,6 +2,7 @@ package reboot_test
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -17,63 +18,65 @@ import (
 func (c plainCluster) addJobPod(phase kube.Phase, finalizers ...string) kube.PodRef {
 	owner := kube.Owner{APIVersion: "batch/v1", Kind: "Job", Name: "report", Controller: true}
 	meta := kube.Meta{Namespace: "batch", Name: "report", Owners: []kube.Owner{owner}, Finalizers: finalizers}
-	return c.k.AddPod(kube.Pod{Meta: meta, Node: "worker1", Phase: phase}).Ref()
+	return c.k8s.AddPod(kube.Pod{Meta: meta, Node: "worker1", Phase: phase}).Ref()
 }
 
 // addPodThatCannotBeKilled adds a deleted pod whose container outlasts its grace period, like one
 // that waits for a dead NFS server.
 func (c plainCluster) addPodThatCannotBeKilled() kube.PodRef {
 	meta := kube.Meta{Namespace: "batch", Name: "hung", Deleting: time.Now()}
-	return c.k.AddPod(kube.Pod{Meta: meta, Node: "worker1"}).Ref()
+	return c.k8s.AddPod(kube.Pod{Meta: meta, Node: "worker1"}).Ref()
 }
 
 // addBystander adds the database shop/db, which is down whenever worker1 is drained.
 func (c plainCluster) addBystander() {
-	c.k.AddWorkload(memkube.Workload{
+	c.k8s.AddWorkload(memkube.Workload{
 		Kind: "StatefulSet", Namespace: "shop", Name: "db", Replicas: 1, On: []string{"worker1"}, Pinned: true,
 	})
 }
 
 func TestLongDeletedPodCausesNoNightlyOutage(t *testing.T) {
-	onKubeadm(t, 3, func(t *testing.T, c plainCluster) {
-		c.addBystander()
-		leftover := c.addJobPod(kube.Succeeded, "example.org/uninstalled")
-		require.NoError(t, c.site.Kube.DeletePod(t.Context(), leftover, nil))
+	synctest.Test(t, func(t *testing.T) {
+		cluster := newPlainCluster(t, kubeadmWithWorkers(3))
+		cluster.addBystander()
+		leftover := cluster.addJobPod(kube.Succeeded, "example.org/uninstalled")
+		require.NoError(t, cluster.site.Kube.DeletePod(t.Context(), leftover, nil))
 		time.Sleep(7 * 24 * time.Hour)
 
-		err := c.runNight(c.newTimer("worker1"))
+		err := cluster.runNight(cluster.newTimer("worker1"))
 
 		require.NoError(t, err)
-		require.Equal(t, []string{"worker1"}, c.listRebooted())
-		require.Equal(t, 1, c.countEvictions("shop/db"))
+		require.Equal(t, []string{"worker1"}, cluster.listRebooted())
+		require.Equal(t, 1, cluster.countEvictions("shop/db"))
 	})
 }
 
 func TestOrphanedFinalizerDoesNotBlockADrain(t *testing.T) {
 	for _, phase := range []kube.Phase{kube.Succeeded, kube.Failed, kube.Running} {
 		t.Run(string(phase), func(t *testing.T) {
-			onKubeadm(t, 3, func(t *testing.T, c plainCluster) {
-				c.addJobPod(phase, "example.org/uninstalled")
+			synctest.Test(t, func(t *testing.T) {
+				cluster := newPlainCluster(t, kubeadmWithWorkers(3))
+				cluster.addJobPod(phase, "example.org/uninstalled")
 
-				err := ncn.Reboot(t.Context(), c.site.Host("worker1"))
+				err := ncn.Reboot(t.Context(), cluster.site.Host("worker1"))
 
 				require.NoError(t, err)
-				require.Equal(t, []string{"worker1"}, c.listRebooted())
-				require.Len(t, c.listPods("report"), 1, "the finalizer is not ours to remove")
+				require.Equal(t, []string{"worker1"}, cluster.listRebooted())
+				require.Len(t, cluster.listPods("report"), 1, "the finalizer is not ours to remove")
 			})
 		})
 	}
 }
 
 func TestDrainThatTimedOutIsRetriedOnceADay(t *testing.T) {
-	for name, addBlocker := range map[string]func(plainCluster) kube.PodRef{
+	blockers := map[string]func(plainCluster) kube.PodRef{
 		"a pod cannot be killed": plainCluster.addPodThatCannotBeKilled,
 		"a pod has a long grace period": func(c plainCluster) kube.PodRef {
 			const week = 7 * 24 * time.Hour
 			owner := kube.Owner{APIVersion: "batch/v1", Kind: "Job", Name: "slow", Controller: true}
 			meta := kube.Meta{Name: "slow", Owners: []kube.Owner{owner}}
-			pod := c.k.AddPod(kube.Pod{Meta: meta, Node: "worker1", GracePeriod: week}).Ref()
-			c.k.SetPodStopTime(pod, week)
+			pod := c.k8s.AddPod(kube.Pod{Meta: meta, Node: "worker1", GracePeriod: week}).Ref()
+			c.k8s.SetPodStopTime(pod, week)
 			return pod
 		},
 		"a webhook rejects the eviction": func(c plainCluster) kube.PodRef {
@@ -87,10 +90,10 @@ func TestDrainThatTimedOutIsRetriedOnceADay(t *testing.T) {
 			return pod
 		},
 		"a webhook postpones an eviction that the budget allows": func(c plainCluster) kube.PodRef {
-			c.k.AddWorkload(memkube.Workload{
+			c.k8s.AddWorkload(memkube.Workload{
 				Kind: "Deployment", Namespace: "vm", Name: "guest", Replicas: 1, On: []string{"worker1"},
 			})
-			c.k.AddBudget(kube.PodDisruptionBudget{
+			c.k8s.AddBudget(kube.PodDisruptionBudget{
 				Meta: kube.Meta{Namespace: "vm", Name: "guest"}, Selector: &kube.Selector{}, MaxUnavailable: "1",
 			})
 			pod := c.listPods("guest")[0].Ref()
@@ -102,26 +105,29 @@ func TestDrainThatTimedOutIsRetriedOnceADay(t *testing.T) {
 			}, nil)
 			return pod
 		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			onKubeadm(t, 3, func(t *testing.T, c plainCluster) {
-				c.site.PollInterval = time.Minute
-				c.addBystander()
-				blocker := addBlocker(c)
-				timer := c.newTimer("worker1")
+	}
 
-				require.ErrorIs(t, c.runNight(timer), lifecycle.Deferred)
-				require.Equal(t, 1, c.countEvictions("shop/db"), "evictions in the first night")
+	for name, addBlocker := range blockers {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				cluster := newPlainCluster(t, kubeadmWithWorkers(3))
+				cluster.site.PollInterval = time.Minute
+				cluster.addBystander()
+				blocker := addBlocker(cluster)
+				timer := cluster.newTimer("worker1")
+
+				require.ErrorIs(t, cluster.runNight(timer), lifecycle.Deferred)
+				require.Equal(t, 1, cluster.countEvictions("shop/db"), "evictions in the first night")
 
 				_, err := timer.Run(t.Context())
 				require.ErrorIs(t, err, lifecycle.Deferred)
-				require.Equal(t, 2, c.countEvictions("shop/db"), "evictions by the second night")
+				require.Equal(t, 2, cluster.countEvictions("shop/db"), "evictions by the second night")
 
-				c.k.RemovePod(blocker)
+				cluster.k8s.RemovePod(blocker)
 				time.Sleep(time.Hour)
 				_, err = timer.Run(t.Context())
 				require.NoError(t, err, "the same night, once the blocker is gone")
-				require.Equal(t, []string{"worker1"}, c.listRebooted())
+				require.Equal(t, []string{"worker1"}, cluster.listRebooted())
 			})
 		})
 	}
@@ -129,41 +135,44 @@ func TestDrainThatTimedOutIsRetriedOnceADay(t *testing.T) {
 
 // The evictions succeed, but the node still cannot go down.
 func TestDrainThatTimedOutAfterItsEvictionsIsRetriedOnceADay(t *testing.T) {
-	for name, addBlocker := range map[string]func(plainCluster) (remove func()){
+	blockers := map[string]func(plainCluster) (remove func()){
 		"a volume does not detach": func(c plainCluster) func() {
-			require.NoError(c.t, c.k.SetObject(kube.Object{JSON: []byte(`{
+			require.NoError(c.t, c.k8s.SetObject(kube.Object{JSON: []byte(`{
 				"apiVersion": "storage.k8s.io/v1", "kind": "VolumeAttachment", "metadata": {"name": "csi-1"},
 				"spec": {"nodeName": "worker1", "source": {"persistentVolumeName": "pv-1"}},
 				"status": {"attached": true}}`)}))
 			return func() {
-				c.k.RemoveObjects(kube.ObjectQuery{
+				c.k8s.RemoveObjects(kube.ObjectQuery{
 					Group: "storage.k8s.io", Version: "v1", Resource: "volumeattachments",
 				})
 			}
 		},
 		"a budget protects the replacements of pods with a fixed node": func(c plainCluster) func() {
-			c.k.AddWorkload(memkube.Workload{
+			c.k8s.AddWorkload(memkube.Workload{
 				Kind: "Deployment", Namespace: "devices", Name: "gateway", Replicas: 2, NodeName: "worker1",
 			})
-			c.k.AddBudget(kube.PodDisruptionBudget{
+			c.k8s.AddBudget(kube.PodDisruptionBudget{
 				Meta: kube.Meta{Namespace: "devices", Name: "gateway"}, Selector: &kube.Selector{}, MaxUnavailable: "1",
 			})
-			return func() { c.k.RemoveBudget("devices", "gateway") }
+			return func() { c.k8s.RemoveBudget("devices", "gateway") }
 		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			onKubeadm(t, 3, func(t *testing.T, c plainCluster) {
-				c.site.PollInterval = time.Minute
-				c.addBystander()
-				removeBlocker := addBlocker(c)
-				timer := c.newTimer("worker1")
+	}
 
-				require.ErrorIs(t, c.runNight(timer), lifecycle.Deferred)
-				require.Equal(t, 1, c.countEvictions("shop/db"), "evictions in the first night")
+	for name, addBlocker := range blockers {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				cluster := newPlainCluster(t, kubeadmWithWorkers(3))
+				cluster.site.PollInterval = time.Minute
+				cluster.addBystander()
+				removeBlocker := addBlocker(cluster)
+				timer := cluster.newTimer("worker1")
+
+				require.ErrorIs(t, cluster.runNight(timer), lifecycle.Deferred)
+				require.Equal(t, 1, cluster.countEvictions("shop/db"), "evictions in the first night")
 
 				_, err := timer.Run(t.Context())
 				require.ErrorIs(t, err, lifecycle.Deferred)
-				require.Equal(t, 2, c.countEvictions("shop/db"), "evictions by the second night")
+				require.Equal(t, 2, cluster.countEvictions("shop/db"), "evictions by the second night")
 
 				removeBlocker()
 				time.Sleep(time.Hour)
@@ -175,12 +184,13 @@ func TestDrainThatTimedOutAfterItsEvictionsIsRetriedOnceADay(t *testing.T) {
 }
 
 func TestDryRunNamesPodsThatAreStuckTerminating(t *testing.T) {
-	onKubeadm(t, 3, func(t *testing.T, c plainCluster) {
-		hung := c.addPodThatCannotBeKilled()
-		leftover := c.addJobPod(kube.Succeeded, "example.org/uninstalled")
-		require.NoError(t, c.site.Kube.DeletePod(t.Context(), leftover, nil))
+	synctest.Test(t, func(t *testing.T) {
+		cluster := newPlainCluster(t, kubeadmWithWorkers(3))
+		hung := cluster.addPodThatCannotBeKilled()
+		leftover := cluster.addJobPod(kube.Succeeded, "example.org/uninstalled")
+		require.NoError(t, cluster.site.Kube.DeletePod(t.Context(), leftover, nil))
 		listStuckPods := func() map[kube.PodRef]kube.DrainBehavior {
-			preview, err := c.jobs.Preview(t.Context(), ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"worker1"}})
+			preview, err := cluster.jobs.Preview(t.Context(), ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"worker1"}})
 			require.NoError(t, err)
 			stuck := map[kube.PodRef]kube.DrainBehavior{}
 			for _, pod := range ncn.PreviewDetailsOf(preview).Nodes[0].StuckPods {

@@ -3,12 +3,13 @@ package reboot_test
 import (
 	"context"
 	"errors"
-	"io"
+	"fmt"
 	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -29,19 +30,14 @@ type timedCluster struct {
 	timer ncn.Timer
 }
 
-func withTimer(t *testing.T, test func(*testing.T, *timedCluster)) {
-	onPlainKubernetes(t, fakes.Layout{Masters: 1, Workers: 4}, func(t *testing.T, c plainCluster) {
-		for _, node := range workersUpTo(3) {
-			c.requestReboot(node)
-		}
-		test(t, &timedCluster{c, ncn.Timer{Site: c.site, Spec: ncn.Spec{
-			Op: ncn.OpReboot, Hosts: workersUpTo(4),
-			Policy: rollout.Policy{MaxUnavailable: rollout.IntOrPercent{Count: 2}},
-		}}})
-	})
+func newTimedCluster(t *testing.T) *timedCluster {
+	cluster := newPlainCluster(t, fakes.Layout{Masters: 1, Workers: 4})
+	timer := cluster.newTimer(workersUpTo(3)...)
+	timer.Spec.Hosts = workersUpTo(4)
+	return &timedCluster{plainCluster: cluster, timer: timer}
 }
 
-// passNight makes one call, and waits for the same hour of the next day.
+// passNight runs the timer once, and waits for the same hour of the next day.
 func (c *timedCluster) passNight(opts ...lifecycle.Option) error {
 	tomorrow := time.After(24 * time.Hour)
 	_, err := c.timer.Run(c.t.Context(), opts...)
@@ -50,6 +46,7 @@ func (c *timedCluster) passNight(opts ...lifecycle.Option) error {
 	return err
 }
 
+// interruptAfter runs the timer, and stops its process after d. The job stays open.
 func (c *timedCluster) interruptAfter(d time.Duration) {
 	ctx, cancel := context.WithTimeout(c.t.Context(), d)
 	defer cancel()
@@ -57,9 +54,9 @@ func (c *timedCluster) interruptAfter(d time.Duration) {
 	require.Equal(c.t, lifecycle.StateOpen, lifecycle.StateOf(err))
 }
 
-// requireBlocked expects three nights in which the first worker stays the only one that was
-// rebooted.
-func (c *timedCluster) requireBlocked(node string) {
+// requireNightsBlockedBy requires that the node blocks the timer for three nights, and that
+// only the first worker has been rebooted.
+func (c *timedCluster) requireNightsBlockedBy(node string) {
 	c.t.Helper()
 	for range 3 {
 		var blocked *ncn.TimerBlockedError
@@ -69,7 +66,9 @@ func (c *timedCluster) requireBlocked(node string) {
 	require.Equal(c.t, workersUpTo(1), c.listRebooted())
 }
 
-func (c *timedCluster) requireCompletion() {
+// requireNextNightCompletes runs the timer, and requires that all three workers have then been
+// rebooted once, and are in service.
+func (c *timedCluster) requireNextNightCompletes() {
 	c.t.Helper()
 	require.NoError(c.t, c.passNight())
 	require.ElementsMatch(c.t, workersUpTo(3), c.listRebooted())
@@ -77,11 +76,11 @@ func (c *timedCluster) requireCompletion() {
 	require.False(c.t, slices.ContainsFunc(workersUpTo(3), c.isCordoned))
 }
 
-// addHealthCheck returns a switch that lets a node fail its return.
+// addHealthCheck adds a check that the node fails while the returned flag is set.
 func (c *timedCluster) addHealthCheck(node string) *atomic.Bool {
 	var isBroken atomic.Bool
-	c.site.Checks = []ncn.Check{{Name: "ecc", Run: func(_ context.Context, t ncn.Task) error {
-		if isBroken.Load() && t.Node.Name == node {
+	c.site.Checks = []ncn.Check{{Name: "ecc", Run: func(_ context.Context, task ncn.Task) error {
+		if isBroken.Load() && task.Node.Name == node {
 			return errors.New("memory errors")
 		}
 		return nil
@@ -89,6 +88,7 @@ func (c *timedCluster) addHealthCheck(node string) *atomic.Bool {
 	return &isBroken
 }
 
+// atStepOfTimer calls do whenever a node begins the step.
 func atStepOfTimer(step string, do func(node string)) lifecycle.Option {
 	return lifecycle.WithObserver(func(e lifecycle.Event) {
 		if e.Type == lifecycle.EventStep && e.Step == step {
@@ -98,171 +98,210 @@ func atStepOfTimer(step string, do func(node string)) lifecycle.Option {
 }
 
 func TestTimerFinishesAnInterruptedNodeAndPlansAgain(t *testing.T) {
-	withTimer(t, func(t *testing.T, c *timedCluster) {
-		c.interruptAfter(time.Minute)
-		require.NoError(t, c.Machine("ncn-w002").Remove("/run/reboot-required"))
-		c.requestReboot("ncn-w004")
-		result, err := c.timer.Run(t.Context())
+	synctest.Test(t, func(t *testing.T) {
+		cluster := newTimedCluster(t)
+		cluster.interruptAfter(time.Minute)
+		require.NoError(t, cluster.Machine("ncn-w002").Remove("/run/reboot-required"))
+		cluster.requestReboot("ncn-w004")
+
+		result, err := cluster.timer.Run(t.Context())
+
 		require.NoError(t, err)
 		require.Len(t, result.Jobs, 2)
-		require.ElementsMatch(t, []string{"ncn-w001", "ncn-w003", "ncn-w004"}, c.listRebooted())
+		require.ElementsMatch(t, []string{"ncn-w001", "ncn-w003", "ncn-w004"}, cluster.listRebooted())
 	})
 }
 
 func TestTimerThatWindsDownSubmitsNoJob(t *testing.T) {
-	withTimer(t, func(t *testing.T, c *timedCluster) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := newTimedCluster(t)
 		stop := make(chan struct{})
 		close(stop)
-		result, err := c.timer.Run(t.Context(), lifecycle.WithWindDown(stop))
+
+		result, err := cluster.timer.Run(t.Context(), lifecycle.WithWindDown(stop))
+
 		require.ErrorIs(t, err, lifecycle.Canceled)
 		require.Empty(t, result.Jobs)
 	})
 }
 
 func TestTimerIsBlockedWhileItsJobIsPaused(t *testing.T) {
-	withTimer(t, func(t *testing.T, c *timedCluster) {
-		time.AfterFunc(time.Minute, func() { _ = c.jobs.Pause(t.Context(), c.lastJob().ID, "storm") })
-		c.requireBlocked("")
-		require.NoError(t, c.jobs.Continue(t.Context(), c.lastJob().ID))
-		c.requireCompletion()
+	synctest.Test(t, func(t *testing.T) {
+		cluster := newTimedCluster(t)
+		time.AfterFunc(time.Minute, func() { _ = cluster.jobs.Pause(t.Context(), cluster.lastJob().ID, "storm") })
+
+		cluster.requireNightsBlockedBy("") // no particular node is the cause
+
+		require.NoError(t, cluster.jobs.Continue(t.Context(), cluster.lastJob().ID))
+		cluster.requireNextNightCompletes()
 	})
 }
 
 func TestTimerGoesOnAfterACancellation(t *testing.T) {
-	withTimer(t, func(t *testing.T, c *timedCluster) {
-		time.AfterFunc(time.Minute, func() { _ = c.jobs.Cancel(t.Context(), c.lastJob().ID, "storm") })
-		require.ErrorIs(t, c.passNight(), lifecycle.Canceled)
-		c.requireCompletion()
+	synctest.Test(t, func(t *testing.T) {
+		cluster := newTimedCluster(t)
+		time.AfterFunc(time.Minute, func() { _ = cluster.jobs.Cancel(t.Context(), cluster.lastJob().ID, "storm") })
+
+		require.ErrorIs(t, cluster.passNight(), lifecycle.Canceled)
+
+		cluster.requireNextNightCompletes()
 	})
 }
 
 func TestJobOfATimerEndsWithItsWindow(t *testing.T) {
-	withTimer(t, func(t *testing.T, c *timedCluster) {
-		c.timer.Spec.Policy.Windows = []rollout.Window{{Start: "00:00", End: "00:01"}}
+	synctest.Test(t, func(t *testing.T) {
+		cluster := newTimedCluster(t)
+		cluster.timer.Spec.Policy.Windows = []rollout.Window{{Start: "00:00", End: "00:01"}}
 		began := time.Now()
+
 		for night := range 2 {
-			require.ErrorIs(t, c.passNight(), lifecycle.Deferred)
-			require.Equal(t, workersUpTo(night+1), c.listRebooted())
-			require.WithinDuration(t, began, ncn.WaitingNodes(c.lastJob())[0].Since, time.Minute)
+			require.ErrorIs(t, cluster.passNight(), lifecycle.Deferred)
+			require.Equal(t, workersUpTo(night+1), cluster.listRebooted())
+			require.WithinDuration(t, began, ncn.WaitingNodes(cluster.lastJob())[0].Since, time.Minute)
 		}
-		c.requireCompletion()
+
+		cluster.requireNextNightCompletes()
 	})
 }
 
 func TestTimerKeepsABadBootAtOneNode(t *testing.T) {
-	withTimer(t, func(t *testing.T, c *timedCluster) {
-		c.timer.Retention = time.Hour
-		c.k.AddWorkload(memkube.Workload{Kind: "DaemonSet", Namespace: "storage", Name: "csi"})
-		require.Error(t, c.passNight(atStepOfTimer("check-daemonsets", func(node string) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := newTimedCluster(t)
+		cluster.timer.Retention = time.Hour
+		cluster.k8s.AddWorkload(memkube.Workload{Kind: "DaemonSet", Namespace: "storage", Name: "csi"})
+
+		require.Error(t, cluster.passNight(atStepOfTimer("check-daemonsets", func(node string) {
 			time.Sleep(time.Minute) // the pod has started
-			c.setReady("storage", node, "False")
+			cluster.setReady("storage", node, "False")
 		})))
-		c.requireBlocked("ncn-w001")
-		c.setReady("storage", "", "True")
-		c.requireCompletion()
+		cluster.requireNightsBlockedBy("ncn-w001")
+
+		cluster.setReady("storage", "", "True")
+		cluster.requireNextNightCompletes()
 	})
 }
 
 func TestTimerGoesOnOnceAnEvictedPodHasStarted(t *testing.T) {
-	withTimer(t, func(t *testing.T, c *timedCluster) {
-		c.k.AddWorkload(memkube.Workload{
+	synctest.Test(t, func(t *testing.T) {
+		cluster := newTimedCluster(t)
+		cluster.k8s.AddWorkload(memkube.Workload{
 			Kind: "Deployment", Namespace: "shop", Name: "web", Replicas: 1, On: workersUpTo(1),
 		})
-		_, err := c.timer.Run(t.Context(), atStepOfTimer("uncordon", func(string) { c.setReady("shop", "", "False") }))
+
+		_, err := cluster.timer.Run(t.Context(), atStepOfTimer("uncordon", func(string) {
+			cluster.setReady("shop", "", "False")
+		}))
 		require.Error(t, err)
-		_, err = c.timer.Run(t.Context())
+		_, err = cluster.timer.Run(t.Context())
 		require.ErrorAs(t, err, new(*ncn.TimerBlockedError))
-		c.setReady("shop", "", "True")
-		c.requireCompletion()
+
+		cluster.setReady("shop", "", "True")
+		cluster.requireNextNightCompletes()
 	})
 }
 
 func TestTimerIsBlockedForTheNodeOfAKilledOwner(t *testing.T) {
-	withTimer(t, func(t *testing.T, c *timedCluster) {
-		isBroken := c.addHealthCheck("ncn-w001")
+	synctest.Test(t, func(t *testing.T) {
+		cluster := newTimedCluster(t)
+		isBroken := cluster.addHealthCheck("ncn-w001")
 		isBroken.Store(true)
 		var running disruption.Table
-		time.AfterFunc(time.Minute, func() { running, _ = disruption.Read(t.Context(), c.Kube()) })
-		require.Error(t, c.passNight())
-		_, err := disruption.Update(t.Context(), c.Kube(), "ncn-w001", func(r *disruption.Table) error {
+		time.AfterFunc(time.Minute, func() { running, _ = disruption.Read(t.Context(), cluster.Kube()) })
+		require.Error(t, cluster.passNight())
+
+		// Restore the locks from while the job was running, as if its owner had been killed.
+		_, err := disruption.Update(t.Context(), cluster.Kube(), "ncn-w001", func(r *disruption.Table) error {
 			r.Reservations = running.Reservations
 			return nil
 		})
 		require.NoError(t, err)
-		c.requireBlocked("ncn-w001")
+
+		cluster.requireNightsBlockedBy("ncn-w001")
+
 		isBroken.Store(false)
-		c.requireCompletion()
+		cluster.requireNextNightCompletes()
 	})
 }
 
 func TestTimerRunsAfterJobOnceTheLastNodeHasHealed(t *testing.T) {
-	withTimer(t, func(t *testing.T, c *timedCluster) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := newTimedCluster(t)
 		var calls [][]string
-		c.site.Actions = []ncn.Action{{
+		cluster.site.Actions = []ncn.Action{{
 			Name: "unmute", Phase: ncn.AfterJob, Applies: ncn.Always,
-			Do: ncn.Func(func(_ context.Context, t ncn.Task) error {
-				calls = append(calls, t.Hosts)
+			Do: ncn.Func(func(_ context.Context, task ncn.Task) error {
+				calls = append(calls, task.Hosts)
 				return nil
 			}),
 		}}
-		isBroken := c.addHealthCheck("ncn-w003")
+		isBroken := cluster.addHealthCheck("ncn-w003")
 		isBroken.Store(true)
-		require.Error(t, c.passNight())
+
+		require.Error(t, cluster.passNight())
 		require.Empty(t, calls)
+
 		isBroken.Store(false)
-		c.requireCompletion()
-		c.requireCompletion()
+		cluster.requireNextNightCompletes()
+		cluster.requireNextNightCompletes() // a second night does not repeat the action
 		require.Equal(t, [][]string{workersUpTo(3)}, calls)
 	})
 }
 
 func TestTimerIsBlockedForACanaryThatBreaksInItsSoak(t *testing.T) {
-	for _, story := range []string{"heals", "is unlocked", "loses its owner"} {
-		t.Run(story, func(t *testing.T) {
-			withTimer(t, func(t *testing.T, c *timedCluster) {
-				c.timer.Spec.Policy.Canary = 1
-				c.timer.Spec.Policy.Waves.Soak = lifecycle.Duration(time.Hour)
-				isBroken := c.addHealthCheck("ncn-w001")
+	for _, outcome := range []string{"heals", "is unlocked", "loses its owner"} {
+		t.Run(outcome, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				cluster := newTimedCluster(t)
+				cluster.timer.Spec.Policy.Canary = 1
+				cluster.timer.Spec.Policy.Waves.Soak = lifecycle.Duration(time.Hour)
+				isBroken := cluster.addHealthCheck("ncn-w001")
 				time.AfterFunc(40*time.Minute, func() { isBroken.Store(true) })
-				if story == "loses its owner" {
-					c.interruptAfter(20 * time.Minute)
+				if outcome == "loses its owner" {
+					cluster.interruptAfter(20 * time.Minute)
 				}
-				require.Error(t, c.passNight())
-				c.requireBlocked("ncn-w001")
-				if story == "is unlocked" {
+
+				require.Error(t, cluster.passNight())
+				cluster.requireNightsBlockedBy("ncn-w001")
+
+				if outcome == "is unlocked" {
 					unlock := ncn.Spec{Op: ncn.OpUnlock, Hosts: workersUpTo(1), Force: "an old fault"}
-					require.NoError(t, c.jobs.Run(t.Context(), unlock))
+					require.NoError(t, cluster.jobs.Run(t.Context(), unlock))
 				} else {
 					isBroken.Store(false)
 				}
-				c.requireCompletion()
+				cluster.requireNextNightCompletes()
 			})
 		})
 	}
 }
 
 func TestTimerIsBlockedForAConditionThatNeverEnds(t *testing.T) {
-	withTimer(t, func(t *testing.T, c *timedCluster) {
-		c.site.Conditions = []ncn.Condition{{Name: "kernel", Script: "true"}}
-		c.HandleCommand("condition.kernel", func(*fakes.Machine, []string, io.Reader, io.Writer, io.Writer) error {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := newTimedCluster(t)
+		cluster.site.Conditions = []ncn.Condition{{Name: "kernel", Script: "true"}}
+		cluster.handleCondition("kernel", func() error {
 			return nil
 		})
-		c.timer.Spec.If = "kernel"
-		c.timer.Retention = time.Hour
-		require.Error(t, c.passNight())
-		c.requireBlocked("ncn-w001")
+		cluster.timer.Spec.If = "kernel"
+		cluster.timer.Retention = time.Hour
+
+		require.Error(t, cluster.passNight())
+		cluster.requireNightsBlockedBy("ncn-w001")
 	})
 }
 
 func TestTimerPrunesTheJournalAndKeepsTheWait(t *testing.T) {
-	withTimer(t, func(t *testing.T, c *timedCluster) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := newTimedCluster(t)
 		began := time.Now()
-		c.timer.Retention = 36 * time.Hour
-		c.k.Cordon("ncn-w001", "ops")
+		cluster.timer.Retention = 36 * time.Hour
+		cluster.k8s.Cordon("ncn-w001", "ops")
+
 		for range 5 {
-			require.ErrorIs(t, c.passNight(), lifecycle.Deferred)
+			require.ErrorIs(t, cluster.passNight(), lifecycle.Deferred)
 		}
-		all, err := c.jobs.List(t.Context(), job.Filter{})
+
+		all, err := cluster.jobs.List(t.Context(), job.Filter{})
 		require.NoError(t, err)
 		require.Len(t, all, 2)
 		require.WithinDuration(t, began, ncn.WaitingNodes(all[0])[0].Since, time.Minute)
@@ -270,22 +309,26 @@ func TestTimerPrunesTheJournalAndKeepsTheWait(t *testing.T) {
 }
 
 func TestParallelCallsOfATimerMakeOneJob(t *testing.T) {
-	withTimer(t, func(t *testing.T, c *timedCluster) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := newTimedCluster(t)
+
 		// The second call overtakes the first, and the third finds its job.
-		c.Slow(fakes.Exec.On("ncn-w004"), 10*time.Second)
+		cluster.Slow(fakes.Exec.On("ncn-w004"), 10*time.Second)
+
 		var errs [3]error
 		var wg sync.WaitGroup
 		for i, delay := range []time.Duration{0, time.Second, time.Minute} {
 			wg.Go(func() {
 				time.Sleep(delay)
-				errs[i] = c.passNight()
+				errs[i] = cluster.passNight()
 			})
 		}
 		wg.Wait()
+
 		require.ErrorAs(t, errs[0], new(*lifecycle.LockedError))
 		require.NoError(t, errs[1])
 		require.ErrorAs(t, errs[2], new(*lifecycle.LockedError))
-		c.requireCompletion()
+		cluster.requireNextNightCompletes()
 	})
 }
 
@@ -300,21 +343,25 @@ func (c *timedCluster) refuseLogins(nodes ...string) {
 }
 
 func TestTimerIsRefusedIfNoNodeAcceptsItsLogin(t *testing.T) {
-	withTimer(t, func(t *testing.T, c *timedCluster) {
-		c.refuseLogins(append(workersUpTo(4), "ncn-m001")...)
-		result, err := c.timer.Run(t.Context())
+	synctest.Test(t, func(t *testing.T) {
+		cluster := newTimedCluster(t)
+		cluster.refuseLogins(append(workersUpTo(4), "ncn-m001")...)
+
+		result, err := cluster.timer.Run(t.Context())
 		require.Equal(t, lifecycle.Unauthenticated, lifecycle.KindOf(err))
 		require.Empty(t, result.Jobs)
-		c.refuseLogins()
-		c.requireCompletion()
+
+		cluster.refuseLogins()
+		cluster.requireNextNightCompletes()
 	})
 }
 
 func TestTimerPlansEachNodeOnceBeforeItsTurn(t *testing.T) {
-	withTimer(t, func(t *testing.T, c *timedCluster) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := newTimedCluster(t)
 		var mu sync.Mutex
 		plans := map[string]int{}
-		c.OnCall(func(call fakes.Call) error {
+		cluster.OnCall(func(call fakes.Call) error {
 			mu.Lock()
 			defer mu.Unlock()
 			if call.Name == "ncn.reboot-required" && call.By.Step == "" {
@@ -322,7 +369,9 @@ func TestTimerPlansEachNodeOnceBeforeItsTurn(t *testing.T) {
 			}
 			return nil
 		}, nil)
-		c.requireCompletion()
+
+		cluster.requireNextNightCompletes()
+
 		require.Equal(t, map[string]int{"ncn-w001": 2, "ncn-w002": 2, "ncn-w003": 2, "ncn-w004": 1}, plans)
 	})
 }
@@ -343,8 +392,9 @@ func (v migratingVM) Evict(ctx context.Context, p kube.PodRef, grace *time.Durat
 	return &kube.BlockedError{Pod: p, Message: "Eviction triggered evacuation of VMI"}
 }
 
+// addPodOf adds the pod user/work to ncn-w001, with a controller of the given kind.
 func (c *timedCluster) addPodOf(kind string) kube.Pod {
-	return c.k.AddPod(kube.Pod{Node: "ncn-w001", Meta: kube.Meta{
+	return c.k8s.AddPod(kube.Pod{Node: "ncn-w001", Meta: kube.Meta{
 		Namespace: "user", Name: "work", Labels: map[string]string{"app": "work"},
 		Owners: []kube.Owner{{Kind: kind, Name: "work", Controller: true}},
 	}})
@@ -352,64 +402,72 @@ func (c *timedCluster) addPodOf(kind string) kube.Pod {
 
 // Several of these cases are rows of the table in docs/guides/migrate-from-kured.md.
 func TestTimerBesideOrdinaryTrouble(t *testing.T) {
-	for name, tt := range map[string]struct {
-		deferred string
+	tests := map[string]struct {
+		deferred string // the node that has to wait, if any
 		trouble  func(*timedCluster)
 	}{
-		"crash loop": {"", func(c *timedCluster) {
+		"crash loop": {trouble: func(c *timedCluster) {
 			c.addPodOf("ReplicaSet")
 			c.setReady("user", "", "False")
 		}},
-		"failed pod": {"", func(c *timedCluster) {
-			c.k.AddPod(kube.Pod{Meta: kube.Meta{Name: "old"}, Node: "ncn-w001", Phase: "Failed"})
+		"failed pod": {trouble: func(c *timedCluster) {
+			c.k8s.AddPod(kube.Pod{Meta: kube.Meta{Name: "old"}, Node: "ncn-w001", Phase: "Failed"})
 		}},
-		"pinned pods": {"", func(c *timedCluster) {
-			c.k.AddWorkload(memkube.Workload{
+		"pinned pods": {trouble: func(c *timedCluster) {
+			c.k8s.AddWorkload(memkube.Workload{
 				Kind: "StatefulSet", Namespace: "user", Name: "db", Replicas: 4, AntiAffinity: true,
 			})
 		}},
-		"migrating VM with a budget": {"", func(c *timedCluster) {
+		"migrating VM with a budget": {trouble: func(c *timedCluster) {
 			pod := c.addPodOf("VirtualMachineInstance")
-			c.k.AddBudget(kube.PodDisruptionBudget{
+			c.k8s.AddBudget(kube.PodDisruptionBudget{
 				Meta:     kube.Meta{Namespace: "user", Name: "kubevirt-disruption-budget-x"},
 				Selector: &kube.Selector{MatchLabels: pod.Labels}, MinAvailable: "1",
 			})
 			c.site.Kube = migratingVM{c.Kube(), pod.Ref(), sync.OnceFunc(func() {
-				time.AfterFunc(4*time.Minute, func() { c.k.RemovePod(pod.Ref()) })
+				time.AfterFunc(4*time.Minute, func() { c.k8s.RemovePod(pod.Ref()) })
 			})}
 		}},
-		"dead node": {"ncn-w004", func(c *timedCluster) {
-			require.NoError(c.t, ncn.Drain(c.t.Context(), c.site.Host("ncn-w004"))) // of its databases
+		"dead node": {deferred: "ncn-w004", trouble: func(c *timedCluster) {
+			require.NoError(c.t, ncn.Drain(c.t.Context(), c.site.Host("ncn-w004"))) // moves its databases
 			require.NoError(c.t, ncn.Uncordon(c.t.Context(), c.site.Host("ncn-w004")))
 			c.Machine("ncn-w004").PowerOff()
 		}},
-		"Job that must finish": {"ncn-w001", func(c *timedCluster) {
+		"Job that must finish": {deferred: "ncn-w001", trouble: func(c *timedCluster) {
 			c.addPodOf("Job")
 			c.timer.Spec.Drain = &ncn.DrainArgs{Policy: kube.Policy{EmptyDir: true, MustFinish: []string{"app=work"}}}
 		}},
-		"cordoned node":    {"", func(c *timedCluster) { c.k.Cordon("ncn-w004", "ops") }},
-		"unknown host key": {"ncn-w004", func(c *timedCluster) { c.refuseLogins("ncn-w004") }},
-		"own node":         {"ncn-w001", func(c *timedCluster) { c.site.LocalNode = "ncn-w001" }},
-		"blocking budget":  {"ncn-w001", func(c *timedCluster) { addBlockingBudget(c.k, "ncn-w001") }},
-		"pod without a controller": {"ncn-w001", func(c *timedCluster) {
-			c.k.AddPod(kube.Pod{Meta: kube.Meta{Namespace: "user", Name: "debug"}, Node: "ncn-w001"})
+		"cordoned node":    {trouble: func(c *timedCluster) { c.k8s.Cordon("ncn-w004", "ops") }},
+		"unknown host key": {deferred: "ncn-w004", trouble: func(c *timedCluster) { c.refuseLogins("ncn-w004") }},
+		"own node":         {deferred: "ncn-w001", trouble: func(c *timedCluster) { c.site.LocalNode = "ncn-w001" }},
+		"blocking budget": {
+			deferred: "ncn-w001",
+			trouble:  func(c *timedCluster) { addBlockingBudget(c.k8s, "ncn-w001") },
+		},
+		"pod without a controller": {deferred: "ncn-w001", trouble: func(c *timedCluster) {
+			c.k8s.AddPod(kube.Pod{Meta: kube.Meta{Namespace: "user", Name: "debug"}, Node: "ncn-w001"})
 		}},
-	} {
+	}
+
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			withTimer(t, func(t *testing.T, c *timedCluster) {
-				tt.trouble(c)
+			synctest.Test(t, func(t *testing.T) {
+				cluster := newTimedCluster(t)
+				tt.trouble(cluster)
 				time.Sleep(time.Hour)
+
 				if tt.deferred == "" {
-					c.requireCompletion()
+					cluster.requireNextNightCompletes()
 					return
 				}
-				pods := c.podsIn("user")
-				require.ErrorIs(t, c.passNight(), lifecycle.Deferred)
+
+				pods := cluster.podsIn("user")
+				require.ErrorIs(t, cluster.passNight(), lifecycle.Deferred)
 				others := slices.DeleteFunc(workersUpTo(3), func(node string) bool { return node == tt.deferred })
-				require.Equal(t, others, c.listRebooted())
-				require.Equal(t, tt.deferred, ncn.WaitingNodes(c.lastJob())[0].Node)
-				require.False(t, c.isCordoned(tt.deferred))
-				require.Equal(t, pods, c.podsIn("user"))
+				require.Equal(t, others, cluster.listRebooted())
+				require.Equal(t, tt.deferred, ncn.WaitingNodes(cluster.lastJob())[0].Node)
+				require.False(t, cluster.isCordoned(tt.deferred))
+				require.Equal(t, pods, cluster.podsIn("user"))
 			})
 		})
 	}
@@ -418,62 +476,74 @@ func TestTimerBesideOrdinaryTrouble(t *testing.T) {
 func TestTimerSparesTheOtherMembersOfADeadNodesDatabase(t *testing.T) {
 	for _, database := range []string{"cray-smd-postgres", "cray-bos-etcd"} {
 		for _, deaths := range []int{1, 2} {
-			onPlainKubernetes(t, fakes.Layout{Masters: 1, Workers: 9}, func(t *testing.T, c plainCluster) {
-				var members, others []string
-				for _, p := range c.podsIn("services") {
-					if strings.HasPrefix(p.Name, database) {
-						members = append(members, p.Node)
+			t.Run(fmt.Sprintf("%s, %d dead", database, deaths), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					cluster := newPlainCluster(t, fakes.Layout{Masters: 1, Workers: 9})
+					var members, others []string
+					for _, p := range cluster.podsIn("services") {
+						if strings.HasPrefix(p.Name, database) {
+							members = append(members, p.Node)
+						}
 					}
-				}
-				for _, node := range workersUpTo(9) {
-					c.requestReboot(node)
-					if !slices.Contains(members, node) {
-						others = append(others, node)
+					for _, node := range workersUpTo(9) {
+						cluster.requestReboot(node)
+						if !slices.Contains(members, node) {
+							others = append(others, node)
+						}
 					}
-				}
-				for _, node := range members[:deaths] {
-					c.Machine(node).PowerOff()
-				}
-				time.Sleep(time.Hour)
-				_, err := ncn.Timer{Site: c.site, Spec: ncn.Spec{
-					Op: ncn.OpReboot, Hosts: workersUpTo(9),
-					Policy: rollout.Policy{MaxUnavailable: rollout.IntOrPercent{Count: 3}},
-				}}.Run(t.Context())
-				require.Equal(t, lifecycle.Deferred, lifecycle.KindOf(err), err)
-				require.Equal(t, others, c.listRebooted(), err)
+
+					for _, node := range members[:deaths] {
+						cluster.Machine(node).PowerOff()
+					}
+					time.Sleep(time.Hour)
+
+					_, err := ncn.Timer{Site: cluster.site, Spec: ncn.Spec{
+						Op: ncn.OpReboot, Hosts: workersUpTo(9),
+						Policy: rollout.Policy{MaxUnavailable: rollout.IntOrPercent{Count: 3}},
+					}}.Run(t.Context())
+
+					require.Equal(t, lifecycle.Deferred, lifecycle.KindOf(err), err)
+					require.Equal(t, others, cluster.listRebooted(), err)
+				})
 			})
 		}
 	}
 }
 
 func TestTimerTakesAMasterThatFailsEachNightLast(t *testing.T) {
-	withTimer(t, func(t *testing.T, c *timedCluster) {
-		c.timer.Spec.Hosts = append(c.timer.Spec.Hosts, "ncn-m001")
-		c.requestReboot("ncn-m001")
-		c.site.Actions = []ncn.Action{{
+	synctest.Test(t, func(t *testing.T) {
+		cluster := newTimedCluster(t)
+		cluster.timer.Spec.Hosts = append(cluster.timer.Spec.Hosts, "ncn-m001")
+		cluster.requestReboot("ncn-m001")
+		cluster.site.Actions = []ncn.Action{{
 			Name: "prepare", Phase: ncn.BeforeDisruption, Applies: ncn.Always, Roles: []lifecycle.Role{ncn.Master},
 			Do: ncn.Func(func(context.Context, ncn.Task) error { return errors.New("the disk is full") }),
 		}}
-		require.Error(t, c.passNight())
-		require.Error(t, c.passNight())
-		require.Equal(t, workersUpTo(3), c.listRebooted())
+
+		require.Error(t, cluster.passNight())
+		require.Error(t, cluster.passNight())
+
+		require.Equal(t, workersUpTo(3), cluster.listRebooted())
 	})
 }
 
 func TestTimerIsBlockedForANodeThatBreaksBeforeItsDisruption(t *testing.T) {
-	withTimer(t, func(t *testing.T, c *timedCluster) {
-		isBroken := c.addHealthCheck("ncn-w001")
-		c.site.Actions = []ncn.Action{{
+	synctest.Test(t, func(t *testing.T) {
+		cluster := newTimedCluster(t)
+		isBroken := cluster.addHealthCheck("ncn-w001")
+		cluster.site.Actions = []ncn.Action{{
 			Name: "patch", Phase: ncn.BeforeDisruption, Applies: ncn.Always,
 			Do: ncn.Func(func(context.Context, ncn.Task) error {
 				isBroken.Store(true)
 				return errors.New("half installed")
 			}),
 		}}
-		require.Error(t, c.passNight())
-		require.ErrorAs(t, c.passNight(), new(*ncn.TimerBlockedError))
-		c.site.Actions = nil
+
+		require.Error(t, cluster.passNight())
+		require.ErrorAs(t, cluster.passNight(), new(*ncn.TimerBlockedError))
+
+		cluster.site.Actions = nil
 		isBroken.Store(false)
-		c.requireCompletion()
+		cluster.requireNextNightCompletes()
 	})
 }

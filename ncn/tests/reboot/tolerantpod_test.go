@@ -16,10 +16,12 @@ import (
 // operator, back on the drained node. That pod must not stop the work, even after the run has
 // tainted the node.
 func TestPodThatReturnsToTheDrainedNodeStopsNoWork(t *testing.T) {
-	for name, work := range map[string]func(*rig.KubeadmNode) error{
+	operations := map[string]func(*rig.KubeadmNode) error{
 		"reboot":  func(n *rig.KubeadmNode) error { return ncn.Reboot(n.Context(), n.Host()) },
 		"rebuild": func(n *rig.KubeadmNode) error { return n.Rebuild() },
-	} {
+	}
+
+	for name, work := range operations {
 		t.Run(name, func(t *testing.T) {
 			rig.RunOnKubeadmNode(t, "worker1", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 				k := n.Cluster.Kubernetes()
