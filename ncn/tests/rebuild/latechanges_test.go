@@ -38,14 +38,17 @@ func prepareLateChanges(f *rig.Fixture, name string) (change, requireKept func()
 			}
 		})
 	}
+
 	set(map[string]string{changed: "old", removed: "old"})
 	old := rig.KubeNode(f.T, f.Kubernetes(), name)
 	want := map[string]string{added: "new", changed: "new"}
 
-	return func() { set(want) }, func() {
+	change = func() { set(want) }
+	requireKept = func() {
 		node := rig.KubeNode(f.T, f.Kubernetes(), name)
 		require.NotEqual(f.T, old.UID, node.UID)
 		require.False(f.T, node.Unschedulable)
+
 		taints := map[string]string{}
 		for _, taint := range node.Taints {
 			if taint.Key != "cps-pm-node" { // CSM's own
@@ -58,15 +61,18 @@ func prepareLateChanges(f *rig.Fixture, name string) (change, requireKept func()
 			require.Equal(f.T, want[key], node.Annotations[key], "annotation %s", key)
 		}
 	}
+	return change, requireKept
 }
 
 func TestTaintThatIsAddedDuringTheDrainSurvivesTheRebuild(t *testing.T) {
-	for name, tt := range level.SampleNamed(t, map[string]struct{ node, step string }{
-		"drain":             {"worker1", "drain"},
-		"installer":         {"worker1", "admit"},
-		"drain on CSM":      {"ncn-w001", "drain"},
-		"wiped node on CSM": {"ncn-w001", "power-off"},
-	}, "drain", "wiped node on CSM") {
+	tests := map[string]struct{ node, step string }{
+		"drain":             {node: "worker1", step: "drain"},
+		"installer":         {node: "worker1", step: "admit"},
+		"drain on CSM":      {node: "ncn-w001", step: "drain"},
+		"wiped node on CSM": {node: "ncn-w001", step: "power-off"},
+	}
+
+	for name, tt := range level.SampleNamed(t, tests, "drain", "wiped node on CSM") {
 		rig.Subtest(t, name, rig.LayoutWith(tt.node), func(t *testing.T, f *rig.Fixture) {
 			f.PollLessOften()
 			change, requireKept := prepareLateChanges(f, tt.node)
@@ -80,19 +86,22 @@ func TestTaintThatIsAddedDuringTheDrainSurvivesTheRebuild(t *testing.T) {
 }
 
 func TestLateChangesToTheNodeSurviveAnInterruptedRebuild(t *testing.T) {
-	for name, tt := range level.SampleNamed(t, map[string]struct {
+	tests := map[string]struct {
 		step     string // the run ends at its first call in this step, once the old Node is deleted
 		isKilled bool   // otherwise, the call fails
 	}{
-		"killed without a Node":  {"remove", true},
-		"killed with a new Node": {"restore", true},
-		"failed without a Node":  {"remove", false},
-		"failed with a new Node": {"restore", false},
-	}, "killed without a Node", "failed with a new Node") {
+		"killed without a Node":  {step: "remove", isKilled: true},
+		"killed with a new Node": {step: "restore", isKilled: true},
+		"failed without a Node":  {step: "remove"},
+		"failed with a new Node": {step: "restore"},
+	}
+
+	for name, tt := range level.SampleNamed(t, tests, "killed without a Node", "failed with a new Node") {
 		rig.Subtest(t, name, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
 			f.PollLessOften()
 			change, requireKept := prepareLateChanges(f, "worker1")
 			f.After("drain", change)
+
 			ctx, kill := context.WithCancel(t.Context())
 			defer kill()
 			var isDeleted atomic.Bool
@@ -123,7 +132,7 @@ func TestLateChangesToTheNodeSurviveAnInterruptedRebuild(t *testing.T) {
 }
 
 func TestChangesToTheNodeWhileNoProgramRunsSurviveTheRebuild(t *testing.T) {
-	rig.Subtest(t, "drained", rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
 		f.PollLessOften()
 		change, requireKept := prepareLateChanges(f, "worker1")
 		require.Error(t, f.InterruptAfter("drain", ncn.OpRebuild, "worker1"))

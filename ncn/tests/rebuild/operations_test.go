@@ -2,7 +2,6 @@ package rebuild_test
 
 import (
 	"context"
-	"fmt"
 	"io"
 	"strings"
 	"testing"
@@ -23,13 +22,13 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// The operations one by one do what a rebuild does; each is recorded.
+// The separate operations have the same result as a rebuild, and each is recorded in the journal.
 func TestOperations(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 1})
 		site := cluster.Site()
 		host := site.Host("ncn-w001")
-		m := cluster.Machine("ncn-w001")
+		machine := cluster.Machine("ncn-w001")
 		keys := rig.ReadFile(t, cluster, "/root/.ssh/authorized_keys")
 
 		require.NoError(t, ncn.Backup(t.Context(), host))
@@ -38,20 +37,20 @@ func TestOperations(t *testing.T) {
 		require.Len(t, list, 1)
 
 		require.NoError(t, ncn.Wipe(t.Context(), rig.DrainByHand(t, cluster, host), ncn.Worker))
-		require.Empty(t, fakeaccess.MachineOf(m).ProbeSignature("/dev/sdc"))
-		require.Equal(t, "gpt", fakeaccess.MachineOf(m).ProbeSignature("/dev/sda"),
+		require.Empty(t, fakeaccess.MachineOf(machine).ProbeSignature("/dev/sdc"))
+		require.Equal(t, "gpt", fakeaccess.MachineOf(machine).ProbeSignature("/dev/sda"),
 			"the disks of the running system are left to the armed boot")
 		require.True(t, rig.IsArmed(t, cluster, "ncn-w001"))
 		require.Empty(t, cluster.Check(), "a wipe by itself is responsible for the armed node")
 
 		require.NoError(t, ncn.SetBootParameters(t.Context(), host, rig.WithImage(rig.NextImage)))
-		e := rig.GetBSSEntry(t, cluster, m.XName())
+		e := rig.GetBSSEntry(t, cluster, machine.XName())
 		require.Equal(t, "s3://"+rig.NextImage.String()+"/kernel", e.Kernel)
 		require.Equal(t, "s3://"+rig.NextImage.String()+"/initrd", e.Initrd)
 		require.Contains(t, e.Params, " metal.server=s3://"+rig.NextImage.String()+"/rootfs metal.no-wipe=0 ")
 
 		require.NoError(t, ncn.Reboot(t.Context(), host))
-		require.Equal(t, 2, m.Generation())
+		require.Equal(t, rig.ReinstalledOnce, machine.Generation())
 		require.NotEqual(t, keys, rig.ReadFile(t, cluster, "/root/.ssh/authorized_keys"))
 
 		require.NoError(t, ncn.Disarm(t.Context(), host))
@@ -71,18 +70,20 @@ func TestOperations(t *testing.T) {
 	})
 }
 
-// A node that went off after its wipe cannot show it, but its permit does.
+// A node that lost power after its wipe cannot report the wipe, but its permit records it.
 func TestRebootOfAWipedNodeThatIsOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-		m, host := cluster.Machine("ncn-w001"), cluster.Site().Host("ncn-w001")
+		machine := cluster.Machine("ncn-w001")
+		host := cluster.Site().Host("ncn-w001")
 		require.NoError(t, ncn.Backup(t.Context(), host))
 		require.NoError(t, ncn.Wipe(t.Context(), rig.DrainByHand(t, cluster, host), ncn.Worker))
-		n, err := cluster.Node(t.Context(), "ncn-w001")
+		rig.TurnOff(t, cluster, "ncn-w001")
+
+		err := ncn.Reboot(t.Context(), host)
+
 		require.NoError(t, err)
-		require.NoError(t, power.TurnOff(fakes.AllowUnsafe(t.Context()), cluster.Power(), power.BMC{Host: n.BMC}))
-		require.NoError(t, ncn.Reboot(t.Context(), host))
-		require.Equal(t, 2, m.Generation())
+		require.Equal(t, rig.ReinstalledOnce, machine.Generation())
 	})
 }
 
@@ -90,18 +91,21 @@ func TestRebootOfAWipedNodeThatIsOff(t *testing.T) {
 func TestRebootKeepsADisarmedNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-		m := cluster.Machine("ncn-w001")
-		before := m.BootID()
-		require.NoError(t, ncn.Reboot(t.Context(), cluster.Site().Host("ncn-w001")))
-		require.NotEqual(t, before, m.BootID())
-		require.Equal(t, 1, m.Generation())
+		machine := cluster.Machine("ncn-w001")
+		before := machine.BootID()
+
+		err := ncn.Reboot(t.Context(), cluster.Site().Host("ncn-w001"))
+
+		require.NoError(t, err)
+		require.NotEqual(t, before, machine.BootID())
+		require.Equal(t, rig.NeverReinstalled, machine.Generation())
 	})
 }
 
-// A boot that would erase a node whose disks no wipe has chosen is refused: the parameter may only
-// have been lost (I3, I7).
+// A reboot is refused if it would erase a node that was not wiped: the node may be armed only
+// because metal.no-wipe was lost (I3, I7).
 func TestRebootOfAnArmedNode(t *testing.T) {
-	for name, spoil := range map[string]func(t *testing.T, cluster *fakes.Cluster){
+	tests := map[string]func(t *testing.T, cluster *fakes.Cluster){
 		"armed": func(t *testing.T, cluster *fakes.Cluster) {
 			require.NoError(t, bss.ArmDiskWipe(t.Context(), cluster.BSS(), cluster.Machine("ncn-w001").XName()))
 		},
@@ -111,9 +115,11 @@ func TestRebootOfAnArmedNode(t *testing.T) {
 			e.Params = strings.Replace(e.Params, " metal.no-wipe=1", "", 1)
 			require.NoError(t, cluster.BSS().Put(t.Context(), e))
 		},
-	} {
-		for _, off := range []bool{false, true} {
-			t.Run(fmt.Sprintf("%s, off: %v", name, off), func(t *testing.T) {
+	}
+
+	for name, arrange := range tests {
+		for state, off := range map[string]bool{"on": false, "off": true} {
+			t.Run(name+", node is "+state, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					var violations []string
 					if name == "without the parameter" {
@@ -122,47 +128,61 @@ func TestRebootOfAnArmedNode(t *testing.T) {
 					cluster := rig.NewClusterWithViolations(t, fakes.Layout{Workers: 1},
 						"the test itself removes the parameter", violations...)
 					site := cluster.Site()
-					spoil(t, cluster)
-					n, err := cluster.Node(t.Context(), "ncn-w001")
-					require.NoError(t, err)
+					arrange(t, cluster)
 					if off {
-						bmc := power.BMC{Host: n.BMC}
-						require.NoError(t, power.TurnOff(fakes.AllowUnsafe(t.Context()), cluster.Power(), bmc))
+						rig.TurnOff(t, cluster, "ncn-w001")
 					}
 					before := len(cluster.Calls())
-					err = ncn.Reboot(t.Context(), site.Host("ncn-w001"))
+
+					err := ncn.Reboot(t.Context(), site.Host("ncn-w001"))
+
 					require.ErrorIs(t, err, lifecycle.Precondition)
 					require.ErrorContains(t, err, "disarm it")
 					require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(err))
 					require.Len(t, cluster.Calls(), before)
+
 					require.NoError(t, ncn.Disarm(t.Context(), site.Host("ncn-w001")))
 					require.NoError(t, ncn.Reboot(t.Context(), site.Host("ncn-w001")))
-					require.Equal(t, 1, cluster.Machine("ncn-w001").Generation())
+					require.Equal(t, rig.NeverReinstalled, cluster.Machine("ncn-w001").Generation())
 				})
 			})
 		}
 	}
 }
 
-// I7: a node that somebody arms after the reboot was planned is not turned off, or not turned on
-// again, and keeps its disks.
+// I7: if a node is armed after its reboot was planned, the reboot stops before the next power
+// change, and the node keeps its disks.
 func TestRebootOfANodeArmedAfterThePlan(t *testing.T) {
-	for _, off := range []bool{false, true} {
-		synctest.Test(t, func(t *testing.T) {
-			cluster := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-			site, m := cluster.Site(), cluster.Machine("ncn-w001")
-			p, err := rig.PlanHost(t.Context(), site.Host("ncn-w001"), ncn.OpReboot)
-			require.NoError(t, err)
-			cluster.AllowArmed("ncn-w001")
-			cluster.OnCall(nil, func(c fakes.Call) error {
-				if c.Op == fakes.PowerSetBoot && !off || c.Op == fakes.PowerSet && off {
-					return bss.ArmDiskWipe(t.Context(), cluster.BSS(), m.XName())
-				}
-				return nil
+	tests := map[string]struct {
+		armedAfter fakes.Op
+		wantUp     bool
+	}{
+		"while it is on":  {armedAfter: fakes.PowerSetBoot, wantUp: true},
+		"while it is off": {armedAfter: fakes.PowerSet, wantUp: false},
+	}
+
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				cluster := fakes.NewCluster(t, fakes.Layout{Workers: 1})
+				site := cluster.Site()
+				machine := cluster.Machine("ncn-w001")
+				plan, err := rig.PlanHost(t.Context(), site.Host("ncn-w001"), ncn.OpReboot)
+				require.NoError(t, err)
+				cluster.AllowArmed("ncn-w001")
+				cluster.OnCall(nil, func(c fakes.Call) error {
+					if c.Op == tt.armedAfter {
+						return bss.ArmDiskWipe(t.Context(), cluster.BSS(), machine.XName())
+					}
+					return nil
+				})
+
+				err = rig.RunPlan(t.Context(), site, plan)
+
+				require.ErrorContains(t, err, "is armed")
+				require.Equal(t, tt.wantUp, machine.IsUp())
+				require.Equal(t, rig.NeverReinstalled, machine.Generation())
 			})
-			require.ErrorContains(t, rig.RunPlan(t.Context(), site, p), "is armed")
-			require.Equal(t, off, !m.IsUp())
-			require.Equal(t, 1, m.Generation())
 		})
 	}
 }
@@ -170,14 +190,16 @@ func TestRebootOfANodeArmedAfterThePlan(t *testing.T) {
 // A BMC that turns another machine off is detected because the node still responds, and the other
 // machine is turned on again.
 func TestBMCOfAnotherMachine(t *testing.T) {
-	for name, run := range map[string]func(context.Context, *fakes.Cluster, *ncn.Site) error{
+	operations := map[string]func(context.Context, *fakes.Cluster, *ncn.Site) error{
 		"reboot": func(ctx context.Context, _ *fakes.Cluster, s *ncn.Site) error {
 			return ncn.Reboot(ctx, s.Host("ncn-w001"))
 		},
 		"rebuild": func(ctx context.Context, cluster *fakes.Cluster, s *ncn.Site) error {
 			return rig.PlanAndRunRebuild(ctx, cluster, s, nil)
 		},
-	} {
+	}
+
+	for name, run := range operations {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				violations := []string{
@@ -190,15 +212,16 @@ func TestBMCOfAnotherMachine(t *testing.T) {
 				cluster := rig.NewClusterWithViolations(t, fakes.Layout{Workers: 3},
 					"the BMC controls the wrong machine", violations...)
 				site := cluster.Site()
-				n, err := cluster.Node(t.Context(), "ncn-w002")
-				require.NoError(t, err)
-				site.Power = rig.SwappedBMCs{Controller: site.Power, Other: power.BMC{Host: n.BMC}}
+				wrongBMC := rig.BMCOfNode(cluster, "ncn-w002")
+				site.Power = rig.SwappedBMCs{Controller: site.Power, Other: wrongBMC}
 				boot := cluster.Machine("ncn-w001").BootID()
-				err = run(t.Context(), cluster, site)
+
+				err := run(t.Context(), cluster, site)
+
 				require.ErrorIs(t, err, lifecycle.Incomplete)
 				require.ErrorContains(t, err, "belongs to another machine")
 				require.Equal(t, boot, cluster.Machine("ncn-w001").BootID())
-				state, err := cluster.Power().State(t.Context(), power.BMC{Host: n.BMC})
+				state, err := cluster.Power().State(t.Context(), wrongBMC)
 				require.NoError(t, err)
 				require.Equal(t, power.On, state)
 			})
@@ -206,13 +229,13 @@ func TestBMCOfAnotherMachine(t *testing.T) {
 	}
 }
 
-// A node that booted something else than the plan has is an error that names both.
+// If a node boots a different image than planned, the error names both images.
 func TestWrongImageIsNoticed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 1})
 		cluster.AddBootImage("ncn-images/k8s/0.9.9", "")
 		cluster.OnCall(nil, func(c fakes.Call) error {
-			if c.Op == fakes.PowerSet && c.Detail == "off" { // somebody else changes the image while the node is off
+			if c.Op == fakes.PowerSet && c.Detail == "off" { // an administrator changes the image
 				return bss.Update(context.Background(), cluster.BSS(), cluster.Machine("ncn-w001").XName(),
 					func(e *bss.Entry) error {
 						return bss.SetImage(e, lifecycle.Worker, bss.Image{Path: "ncn-images/k8s", Version: "0.9.9"})
@@ -220,7 +243,9 @@ func TestWrongImageIsNoticed(t *testing.T) {
 			}
 			return nil
 		})
+
 		err := rig.PlanAndRunRebuild(t.Context(), cluster, cluster.Site(), nil)
+
 		require.ErrorIs(t, err, lifecycle.Incomplete)
 		require.ErrorContains(t, err, "ncn-images/k8s/0.9.9")
 		require.ErrorContains(t, err, rig.NextImage.String())
@@ -228,7 +253,7 @@ func TestWrongImageIsNoticed(t *testing.T) {
 	})
 }
 
-// A node that was disarmed by somebody while it was off boots what it had; the run notices.
+// A node that is disarmed while it is off boots its old OS, and the run notices.
 func TestNodeThatWasNotInstalledIsNoticed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 1})
@@ -238,20 +263,25 @@ func TestNodeThatWasNotInstalledIsNoticed(t *testing.T) {
 			}
 			return nil
 		})
+
 		err := rig.PlanAndRunRebuild(t.Context(), cluster, cluster.Site(), nil)
+
 		require.ErrorIs(t, err, lifecycle.Incomplete)
 		require.ErrorContains(t, err, "booted its old system")
 	})
 }
 
+// GlobalData is merged into the global BSS metadata. A dot in a key creates a nested map.
 func TestGlobalData(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 1})
 		require.NoError(t, cluster.BSS().Put(t.Context(), bss.Entry{
 			Hosts: []string{bss.Global}, CloudInit: bss.CloudInit{MetaData: map[string]any{"keep": "me"}},
 		}))
+
 		err := ncn.SetBootParameters(t.Context(), cluster.Site().Host("ncn-w001"),
 			ncn.Spec{GlobalData: map[string]any{"kubernetes-weave-mtu": "1376", "spire.domain": "shasta"}})
+
 		require.NoError(t, err)
 		want := map[string]any{
 			"keep": "me", "kubernetes-weave-mtu": "1376", "spire": map[string]any{"domain": "shasta"},
@@ -262,31 +292,30 @@ func TestGlobalData(t *testing.T) {
 	})
 }
 
-// A dry run of a rebuild tells every step, and changes nothing anywhere.
+// A dry run of a rebuild reports every step, and changes nothing.
 func TestDryRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-		cluster.RestrictWritesTo()
-		p, err := rig.PlanHost(t.Context(), cluster.Site().Host("ncn-w001"), ncn.OpRebuild, ncn.Worker,
+		cluster.RestrictWritesTo() // no node
+		plan, err := rig.PlanHost(t.Context(), cluster.Site().Host("ncn-w001"), ncn.OpRebuild, ncn.Worker,
 			rig.WithImage(rig.NextImage))
 		require.NoError(t, err)
-		previews, err := engine.DryRun(t.Context(), p)
+
+		previews, err := engine.DryRun(t.Context(), plan)
+
 		require.NoError(t, err)
 		got := map[string]lifecycle.Outcome{}
-		for _, f := range previews {
-			got[f.Step] = f.Verdict
-			require.NotEqual(t, lifecycle.OutcomeRefused, f.Verdict, "%s: %s", f.Step, f.Detail)
+		for _, preview := range previews {
+			got[preview.Step] = preview.Verdict
+			require.NotEqual(t, lifecycle.OutcomeRefused, preview.Verdict, "%s: %s", preview.Step, preview.Detail)
 		}
+
 		require.Equal(t, lifecycle.OutcomeWouldRun, got["backup"])
 		require.Equal(t, lifecycle.OutcomeCheckedLater, got["wipe"], "its backup is not there yet")
-		require.Equal(
-			t,
-			lifecycle.OutcomeCheckedLater,
-			got["power-on"],
-			"the node is on, but an earlier step turns it off",
-		)
+		require.Equal(t, lifecycle.OutcomeCheckedLater, got["power-on"], "an earlier step turns the node off")
 		require.Equal(t, lifecycle.OutcomeCheckedLater, got["restore"])
 		require.Equal(t, lifecycle.OutcomeWouldRun, got["disarm"], "the node is armed before")
+
 		require.Empty(t, cluster.Calls())
 		runs, err := cluster.Journal().Find(t.Context(), journal.Query{})
 		require.NoError(t, err)
@@ -294,7 +323,7 @@ func TestDryRun(t *testing.T) {
 	})
 }
 
-// A user's own step may look at the node before its intent is in the journal.
+// A custom step may read from the node before its intent is in the journal.
 func TestCustomStepReadsNodeBeforeIntent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 1}) // fails the test when I14 is broken
@@ -302,25 +331,34 @@ func TestCustomStepReadsNodeBeforeIntent(t *testing.T) {
 			func(*fakes.Machine, []string, io.Reader, io.Writer, io.Writer) error { return nil })
 		site := cluster.Site()
 		host := site.Host("ncn-w001")
-		look := lifecycle.Command{Name: "firmware", Script: "nic-firmware --show", ReadOnly: true}
+		readFirmware := lifecycle.Command{Name: "firmware", Script: "nic-firmware --show", ReadOnly: true}
 		flash := ncn.Steps(func(ncn.Task) []lifecycle.Step {
 			return []lifecycle.Step{{
 				ID: "flash", Summary: "flash the NIC", Effect: lifecycle.OneShot,
-				Done: func(ctx context.Context) (bool, error) { _, err := host.Exec(ctx, look); return false, err },
-				Do:   func(context.Context) error { return nil },
+				Done: func(ctx context.Context) (bool, error) {
+					_, err := host.Exec(ctx, readFirmware)
+					return false, err
+				},
+				Do: func(context.Context) error { return nil },
 			}}
 		})
 		site.Actions = []ncn.Action{rig.AlwaysAction("nic", ncn.Booted, flash)}
-		require.NoError(t, ncn.Rebuild(t.Context(), host, ncn.Worker))
+
+		err := ncn.Rebuild(t.Context(), host, ncn.Worker)
+
+		require.NoError(t, err)
 	})
 }
 
-// The backup's secrets and the like never get into the journal (I13): what is there is checked for
-// every registered value.
+// I13: the contents of backed-up files never reach the journal. When the test ends, the cluster
+// searches the journal for every registered secret.
 func TestNoSecretInTheJournal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 1})
 		cluster.RegisterSecret("private key of ncn-w001")
-		require.NoError(t, rig.PlanAndRunRebuild(t.Context(), cluster, cluster.Site(), nil))
+
+		err := rig.PlanAndRunRebuild(t.Context(), cluster, cluster.Site(), nil)
+
+		require.NoError(t, err)
 	})
 }

@@ -18,10 +18,10 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// addTwoDisks gives ncn-w001 two more disks to erase. In the order of their IDs they are /dev/sdc,
-// /dev/sdd, /dev/sde, or begin with the other two.
+// addTwoDisks gives ncn-w001 two more disks to erase besides /dev/sdc: /dev/sdd with a file system,
+// and /dev/sde with two partitions.
 func addTwoDisks(cluster *fakes.Cluster) {
-	rig.ChangeDisks(cluster, func(disks []*blockdev.Device) []*blockdev.Device {
+	cluster.Machine("ncn-w001").ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
 		return append(disks,
 			&blockdev.Device{
 				Name: "/dev/sdd", Type: "disk", Size: 1 << 40, Tran: "sas", WWN: "0x5000c500a1b2c3d4", Signature: "xfs",
@@ -32,70 +32,77 @@ func addTwoDisks(cluster *fakes.Cluster) {
 					{Name: "/dev/sde1", Type: "part", Size: 1 << 30, Signature: "ext4", Label: "CRAYS3CACHE"},
 					{Name: "/dev/sde2", Type: "part", Size: 1 << 30},
 				}})
-	})()
+	})
 }
 
-// A disk, or a partition, that something holds without showing in any list stops the wipe before a
-// byte of any disk is erased, whichever it is; and the node is not armed.
+// If any disk or partition is held open, the wipe stops before it erases anything. The node gets
+// its services and mounts back, and is not armed.
 func TestWipeStopsAtAHeldDisk(t *testing.T) {
-	for held, said := range map[string]string{
+	reportedDevices := map[string]string{
 		"/dev/sdc": "/dev/sdc3", "/dev/sdd": "/dev/sdd", "/dev/sde": "/dev/sde2", "/dev/sde1": "/dev/sde1",
-	} {
+	}
+
+	for held, reported := range reportedDevices {
 		t.Run(held, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				cluster := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Workers: 1})
 				addTwoDisks(cluster)
-				m := cluster.Machine("ncn-w001")
-				rig.ChangeDisks(cluster, func(disks []*blockdev.Device) []*blockdev.Device {
+				machine := cluster.Machine("ncn-w001")
+				cluster.Machine("ncn-w001").ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
 					for _, d := range append(disks, disks[4].Children...) {
 						d.Held = d.Held || d.Name == held
 					}
 					return disks
-				})()
+				})
 				before := rig.SignaturesOf(cluster)
-				err := ncn.Wipe(t.Context(), rig.DrainByHand(t, cluster, cluster.Site().Host("ncn-w001")), ncn.Worker)
-				require.ErrorContains(t, err, said+" is in use")
+				host := rig.DrainByHand(t, cluster, cluster.Site().Host("ncn-w001"))
+
+				err := ncn.Wipe(t.Context(), host, ncn.Worker)
+
+				require.ErrorContains(t, err, reported+" is in use")
 				require.ErrorContains(t, err, "no disk was erased")
 				require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(err))
+
 				after := rig.SignaturesOf(cluster)
 				for _, name := range []string{"/dev/sdc", "/dev/sdd", "/dev/sde", "/dev/sde1"} {
 					require.NotEmpty(t, after[name], name)
 					require.Equal(t, before[name], after[name], name)
 				}
+
 				require.False(t, rig.IsArmed(t, cluster, "ncn-w001"))
-				require.True(t, m.ServiceEnabled("kubelet.service"))
-				require.True(t, m.ServiceEnabled("containerd.service"))
-				require.Equal(t, "/var/lib/containerd", m.BlockDevice("/dev/sdc2").Overlay)
-				require.Equal(t, "/run/lib-containerd", m.BlockDevice("/dev/sdc2").Mount)
-				_, marked := m.Stat("/var/lib/lifecycle/wiped")
-				require.Error(t, marked)
+				require.True(t, machine.ServiceEnabled("kubelet.service"))
+				require.True(t, machine.ServiceEnabled("containerd.service"))
+				require.Equal(t, "/var/lib/containerd", machine.BlockDevice("/dev/sdc2").Overlay)
+				require.Equal(t, "/run/lib-containerd", machine.BlockDevice("/dev/sdc2").Mount)
+				_, err = machine.Stat("/var/lib/lifecycle/wiped")
+				require.Error(t, err, "the node is not marked as wiped")
 			})
 		})
 	}
 }
 
-// A disk that is taken while another is being erased ends the rebuild there. It says which disks
-// are erased, and the node stays as it is: cordoned, not armed, and running, so that nobody boots
-// what is left of its system.
+// If a disk is opened while another is being erased, the rebuild fails and lists the erased disks.
+// The node stays cordoned, disarmed and running, so that it does not boot its incomplete system.
 func TestRebuildStopsWhereADiskIsTaken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 2, Erase: time.Minute})
 		addTwoDisks(cluster)
+		holdLastDisk := rig.ChangeDisks(cluster, func(disks []*blockdev.Device) []*blockdev.Device {
+			disks[4].Held = true
+			return disks
+		})
 		cluster.OnCall(nil, func(c fakes.Call) error {
 			if c.Name == "ncn.wipe-start" { // the first disk is erased after a minute, the last after three
-				time.AfterFunc(
-					90*time.Second,
-					rig.ChangeDisks(cluster, func(disks []*blockdev.Device) []*blockdev.Device {
-						disks[4].Held = true
-						return disks
-					}),
-				)
+				time.AfterFunc(90*time.Second, holdLastDisk)
 			}
 			return nil
 		})
+
 		err := rig.PlanAndRunRebuild(t.Context(), cluster, cluster.Site(), nil)
+
 		require.ErrorContains(t, err, "/dev/sde2 is not erased")
 		require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(err))
+
 		left := rig.SignaturesOf(cluster)
 		require.NotEmpty(t, left["/dev/sde"])
 		require.Empty(t, left["/dev/sdd"])
@@ -103,21 +110,23 @@ func TestRebuildStopsWhereADiskIsTaken(t *testing.T) {
 		for _, name := range []string{"/dev/sdc", "/dev/sdd"} {
 			require.Equal(t, left[name] == "", strings.Contains(erased, name), "%s: %v", name, err)
 		}
+
 		require.True(t, rig.KubeNode(t, cluster.Kubernetes(), "ncn-w001").Unschedulable)
 		require.False(t, rig.IsArmed(t, cluster, "ncn-w001"))
 		require.Zero(t, rig.CountCalls(cluster, fakes.PowerSet, ""))
 	})
 }
 
-// Without a holder the same disks are erased.
+// If nothing holds them open, the same disks are erased.
 func TestWipeErasesAll(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 1})
 		addTwoDisks(cluster)
-		require.NoError(
-			t,
-			ncn.Wipe(t.Context(), rig.DrainByHand(t, cluster, cluster.Site().Host("ncn-w001")), ncn.Worker),
-		)
+		host := rig.DrainByHand(t, cluster, cluster.Site().Host("ncn-w001"))
+
+		err := ncn.Wipe(t.Context(), host, ncn.Worker)
+
+		require.NoError(t, err)
 		for _, name := range []string{"/dev/sdc", "/dev/sdd", "/dev/sde", "/dev/sde1"} {
 			require.Empty(t, rig.SignaturesOf(cluster)[name], name)
 		}
@@ -128,7 +137,7 @@ func TestWipeErasesAll(t *testing.T) {
 func TestWipeLVMOnArray(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-		rig.ChangeDisks(cluster, func(disks []*blockdev.Device) []*blockdev.Device {
+		cluster.Machine("ncn-w001").ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
 			array := &blockdev.Device{Name: "/dev/md1", Type: "raid1", Size: 1 << 40, Signature: "LVM2_member",
 				Owner: "metalvg1", Children: []*blockdev.Device{
 					{
@@ -147,11 +156,12 @@ func TestWipeLVMOnArray(t *testing.T) {
 				},
 			}
 			return disks
-		})()
-		require.NoError(
-			t,
-			ncn.Wipe(t.Context(), rig.DrainByHand(t, cluster, cluster.Site().Host("ncn-w001")), ncn.Worker),
-		)
+		})
+		host := rig.DrainByHand(t, cluster, cluster.Site().Host("ncn-w001"))
+
+		err := ncn.Wipe(t.Context(), host, ncn.Worker)
+
+		require.NoError(t, err)
 		require.Empty(t, rig.SignaturesOf(cluster)["/dev/sdc"])
 		require.NotContains(t, rig.SignaturesOf(cluster), "/dev/md1")
 	})
@@ -160,38 +170,50 @@ func TestWipeLVMOnArray(t *testing.T) {
 // The last node of its role is refused before anything is changed, and so is a node whose role is
 // not named.
 func TestWipeRefusesTheLastNode(t *testing.T) {
-	for _, c := range []struct {
-		node, says string
-		opts       []ncn.Option
+	const needsRole = "specify the role that you expect"
+	tests := map[string]struct {
+		node    string
+		opts    []ncn.Option
+		wantErr string
 	}{
-		{"ncn-s001", "no other storage node", []ncn.Option{ncn.Storage}},
-		{"ncn-s001", "specify the role that you expect", nil},
-		{"ncn-m001", "last member", []ncn.Option{ncn.Master}},
-		{"ncn-m001", "specify the role that you expect", nil},
-		{"ncn-w001", "specify the role that you expect", nil},
-	} {
-		synctest.Test(t, func(t *testing.T) {
-			cluster := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 1, Storage: 1})
-			err := ncn.Wipe(t.Context(), cluster.Site().Host(c.node), c.opts...)
-			require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(err))
-			require.ErrorContains(t, err, c.says)
-			require.Empty(t, cluster.Calls())
+		"last storage node": {node: "ncn-s001", opts: []ncn.Option{ncn.Storage}, wantErr: "no other storage node"},
+		"last master":       {node: "ncn-m001", opts: []ncn.Option{ncn.Master}, wantErr: "last member"},
+
+		"storage node without a role": {node: "ncn-s001", wantErr: needsRole},
+		"master without a role":       {node: "ncn-m001", wantErr: needsRole},
+		"worker without a role":       {node: "ncn-w001", wantErr: needsRole},
+	}
+
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				cluster := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 1, Storage: 1})
+
+				err := ncn.Wipe(t.Context(), cluster.Site().Host(tt.node), tt.opts...)
+
+				require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(err))
+				require.ErrorContains(t, err, tt.wantErr)
+				require.Empty(t, cluster.Calls())
+			})
 		})
 	}
 }
 
-// The disks of workers are unmounted and erased, those of CSM 1.2 to 1.5 and those of 1.6.
+// Workers have one disk layout in CSM 1.2 to 1.5, and another in 1.6. Both are unmounted and
+// erased.
 func TestWipeWorkersOfEachRelease(t *testing.T) {
 	for _, release := range []fakes.Release{fakes.CSM14, fakes.CSM16} {
 		t.Run(string(release), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				cluster := fakes.NewCluster(t, fakes.Layout{Workers: 1, Release: release})
-				require.NoError(
-					t,
-					ncn.Wipe(t.Context(), rig.DrainByHand(t, cluster, cluster.Site().Host("ncn-w001")), ncn.Worker),
-				)
+				host := rig.DrainByHand(t, cluster, cluster.Site().Host("ncn-w001"))
+
+				err := ncn.Wipe(t.Context(), host, ncn.Worker)
+
+				require.NoError(t, err)
 				require.Empty(t, rig.SignaturesOf(cluster)["/dev/sdc"])
 				require.NotContains(t, rig.SignaturesOf(cluster), "/dev/sdc1")
+
 				require.NoError(t, rig.PlanAndRunRebuild(t.Context(), cluster, cluster.Site(), nil))
 				require.Equal(t, "xfs", rig.SignaturesOf(cluster)["/dev/sdc2"])
 			})
@@ -199,52 +221,59 @@ func TestWipeWorkersOfEachRelease(t *testing.T) {
 	}
 }
 
-// A machine that is another one than the plan's, from some moment of its wipe on, ends the run at
-// once: it is not polled until the wipe's half hour is over. The outcome of the wipe is
-// unknown, and is not learned from that machine (I2, I9).
+// If a different machine starts responding during a wipe, the run ends without waiting for the
+// wipe's timeout. It does not trust that machine, so the outcome is unknown (I2, I9).
 func TestAnotherMachineInTheMiddleOfAWipe(t *testing.T) {
-	for name, c := range map[string]struct {
-		change func(t *testing.T, cluster *fakes.Cluster)
-		says   string
+	tests := map[string]struct {
+		change  func(t *testing.T, cluster *fakes.Cluster)
+		wantErr string
 	}{
-		"it says that it is another": {
-			func(_ *testing.T, cluster *fakes.Cluster) {
+		"it reports another xname": {
+			change: func(_ *testing.T, cluster *fakes.Cluster) {
 				fakeaccess.MachineOf(cluster.Machine("ncn-w001")).SetXName("x9000c0s1b0n0")
 			},
-			"another machine responds as ncn-w001: it is x9000c0s1b0n0",
+			wantErr: "another machine responds as ncn-w001: it is x9000c0s1b0n0",
 		},
 		"another has its address and its host keys": {
-			func(t *testing.T, cluster *fakes.Cluster) {
-				keys := []string{cluster.Machine("ncn-w001").PublicHostKey(), cluster.Machine("ncn-w002").PublicHostKey()}
+			change: func(t *testing.T, cluster *fakes.Cluster) {
+				keys := []string{
+					cluster.Machine("ncn-w001").PublicHostKey(), cluster.Machine("ncn-w002").PublicHostKey(),
+				}
 				n, err := cluster.Node(t.Context(), "ncn-w001")
 				require.NoError(t, err)
 				require.NoError(t, cluster.Exec().SetHostKeys(t.Context(), n, keys))
 				cluster.Misroute("ncn-w001", "ncn-w002")
 			},
-			"another machine responds as ncn-w001: it is ",
+			wantErr: "another machine responds as ncn-w001: it is ",
 		},
 		"another has its address": {
-			func(_ *testing.T, cluster *fakes.Cluster) { cluster.Misroute("ncn-w001", "ncn-w002") },
-			"host key",
+			change:  func(_ *testing.T, cluster *fakes.Cluster) { cluster.Misroute("ncn-w001", "ncn-w002") },
+			wantErr: "host key",
 		},
-	} {
+	}
+
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				cluster := fakes.NewCluster(t, fakes.Layout{Workers: 2, Erase: 10 * time.Minute})
 				site := cluster.Site()
 				site.NewID = func() string { return "run-1" }
-				looks := 0
+				polls := 0
 				cluster.OnCall(nil, func(call fakes.Call) error {
 					if call.Name == "ncn.wipe-status" && rig.CountCalls(cluster, fakes.Exec, "ncn.wipe-start") == 1 {
-						if looks++; looks == 2 { // the erasing is in progress
-							c.change(t, cluster)
+						polls++
+						if polls == 2 { // the erasing is in progress
+							tt.change(t, cluster)
 						}
 					}
 					return nil
 				})
 				began := time.Now()
-				err := ncn.Wipe(t.Context(), rig.DrainByHand(t, cluster, site.Host("ncn-w001")), ncn.Worker)
-				require.ErrorContains(t, err, c.says)
+				host := rig.DrainByHand(t, cluster, site.Host("ncn-w001"))
+
+				err := ncn.Wipe(t.Context(), host, ncn.Worker)
+
+				require.ErrorContains(t, err, tt.wantErr)
 				require.ErrorContains(t, err, "its result is unknown")
 				require.Equal(t, lifecycle.StateUnknown, lifecycle.StateOf(err))
 				require.Less(t, time.Since(began), time.Minute)
@@ -267,7 +296,10 @@ func TestAnotherMachineRefusesItsWipe(t *testing.T) {
 			return nil
 		}, nil)
 		before := rig.SignaturesOf(cluster)
-		err := ncn.Wipe(t.Context(), rig.DrainByHand(t, cluster, cluster.Site().Host("ncn-w001")), ncn.Worker)
+		host := rig.DrainByHand(t, cluster, cluster.Site().Host("ncn-w001"))
+
+		err := ncn.Wipe(t.Context(), host, ncn.Worker)
+
 		require.ErrorIs(t, err, lifecycle.Incomplete)
 		require.ErrorContains(t, err, "nothing was erased: this machine's xname is x9000c0s1b0n0")
 		require.Equal(t, before, rig.SignaturesOf(cluster))
@@ -280,29 +312,30 @@ func TestAnotherMachineRefusesItsWipe(t *testing.T) {
 func TestWipeSurvivesBriefResponseOfAnotherMachine(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 1, Erase: 10 * time.Minute})
-		looks, m := 0, cluster.Machine("ncn-w001")
+		polls := 0
+		machine := cluster.Machine("ncn-w001")
 		cluster.OnCall(nil, func(call fakes.Call) error {
 			if call.Name == "ncn.wipe-status" && rig.CountCalls(cluster, fakes.Exec, "ncn.wipe-start") == 1 {
-				looks++
-				switch looks {
+				polls++
+				switch polls { // twice, for four polls each
 				case 2, 12:
-					fakeaccess.MachineOf(m).SetXName("x9000c0s1b0n0")
+					fakeaccess.MachineOf(machine).SetXName("x9000c0s1b0n0")
 				case 6, 16:
-					fakeaccess.MachineOf(m).SetXName(m.XName())
+					fakeaccess.MachineOf(machine).SetXName(machine.XName())
 				}
 			}
 			return nil
 		})
-		require.NoError(
-			t,
-			ncn.Wipe(t.Context(), rig.DrainByHand(t, cluster, cluster.Site().Host("ncn-w001")), ncn.Worker),
-		)
-		require.Greater(t, looks, 16)
+		host := rig.DrainByHand(t, cluster, cluster.Site().Host("ncn-w001"))
+
+		err := ncn.Wipe(t.Context(), host, ncn.Worker)
+
+		require.NoError(t, err)
+		require.Greater(t, polls, 16)
 	})
 }
 
-// As TestWipeSurvivesBriefResponseOfAnotherMachine, with another machine that has host keys of its
-// own, as every machine has.
+// Like TestWipeSurvivesBriefResponseOfAnotherMachine, but the other machine has its own host keys.
 func TestWipeWithBrieflyChangedHostKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 2, Erase: 10 * time.Minute})
@@ -315,19 +348,19 @@ func TestWipeWithBrieflyChangedHostKey(t *testing.T) {
 			}
 			return nil
 		})
-		require.NoError(
-			t,
-			ncn.Wipe(t.Context(), rig.DrainByHand(t, cluster, cluster.Site().Host("ncn-w001")), ncn.Worker),
-		)
+		host := rig.DrainByHand(t, cluster, cluster.Site().Host("ncn-w001"))
+
+		err := ncn.Wipe(t.Context(), host, ncn.Worker)
+
+		require.NoError(t, err)
 	})
 }
 
-// truncatingRunner is a Runner whose connection ends when that many lines of what a wipe reads have
-// arrived: the node takes the end of its input for that of the list.
+// truncatingRunner simulates a connection that ends partway through the list of disks to wipe.
 type truncatingRunner struct {
 	lifecycle.Runner
-	after int
-	whole bool // no line was left
+	after int  // the number of lines that arrive
+	whole bool // set if the whole list arrived
 }
 
 func (r *truncatingRunner) Run(
@@ -345,8 +378,11 @@ func (r *truncatingRunner) Run(
 	return r.Runner.Run(ctx, node, cmd)
 }
 
-// A list that was cut is refused, wherever: half of it would leave disks that count as erased (I3).
+// I3: the list is refused wherever it is cut off. Otherwise, disks would count as erased although
+// they are not.
 func TestWipeRefusesTruncatedDiskList(t *testing.T) {
+	const maxLines = 100 // ends the loop if the wipe never starts
+
 	for lines, whole := 0, false; !whole; lines++ {
 		synctest.Test(t, func(t *testing.T) {
 			cluster := fakes.NewCluster(t, fakes.Layout{Workers: 1})
@@ -355,8 +391,12 @@ func TestWipeRefusesTruncatedDiskList(t *testing.T) {
 			cut := &truncatingRunner{Runner: site.Exec, after: lines}
 			site.Exec = cut
 			before := rig.SignaturesOf(cluster)
-			err := ncn.Wipe(t.Context(), rig.DrainByHand(t, cluster, site.Host("ncn-w001")), ncn.Worker)
-			if whole = cut.whole; whole || lines == 100 {
+			host := rig.DrainByHand(t, cluster, site.Host("ncn-w001"))
+
+			err := ncn.Wipe(t.Context(), host, ncn.Worker)
+
+			whole = cut.whole
+			if whole || lines == maxLines {
 				require.NoError(t, err)
 				return
 			}
