@@ -14,86 +14,119 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// forEachWrongStore runs a test with an unmounted directory, and with another site's store.
-func forEachWrongStore(t *testing.T, node string, test func(*testing.T, *rig.NodeFixture, backup.Store)) {
-	for _, kind := range []string{"empty", "foreign"} {
-		t.Run(node+"/"+kind, func(t *testing.T) {
-			wrong := dirstore.New(dirstore.Config{Dir: t.TempDir()})
-			if kind == "foreign" {
-				_, err := backup.InitStore(t.Context(), wrong)
-				require.NoError(t, err)
-			}
-			rig.RunOnNode(t, fakes.CSM16, node, func(t *testing.T, n *rig.NodeFixture) { test(t, n, wrong) })
-		})
-	}
+// wrongStores lists the ways in which a site can point at the wrong backup store.
+var wrongStores = map[string]func(*testing.T) backup.Store{"empty": newEmptyStore, "foreign": newForeignStore}
+
+// newEmptyStore returns an uninitialized store, like a directory whose disk is not mounted.
+func newEmptyStore(t *testing.T) backup.Store {
+	return dirstore.New(dirstore.Config{Dir: t.TempDir()})
+}
+
+// newForeignStore returns the store of another site.
+func newForeignStore(t *testing.T) backup.Store {
+	store := newEmptyStore(t)
+	_, err := backup.InitStore(t.Context(), store)
+	require.NoError(t, err)
+	return store
 }
 
 func TestEmptyStoreIsNoProofThatANodeHasItsFiles(t *testing.T) {
+	operations := []rig.Operation{ncn.Rebuild, ncn.Wipe, ncn.Backup, ncn.Restore, ncn.PostRebuildKube, ncn.Uncordon}
+
 	for _, node := range []string{"ncn-w002", "ncn-m002"} {
-		forEachWrongStore(t, node, func(t *testing.T, n *rig.NodeFixture, wrong backup.Store) {
-			n.WriteFileNow("mine")
-			jobs, id := n.FailJobAt("restore", ncn.Spec{Op: ncn.OpRebuild})
+		for kind, newWrongStore := range wrongStores {
+			t.Run(node+"/"+kind, func(t *testing.T) {
+				wrong := newWrongStore(t)
+				rig.RunOnNode(t, fakes.CSM16, node, func(t *testing.T, n *rig.NodeFixture) {
+					n.WriteFileNow("mine")
+					jobs, id := n.FailJobAt("restore", ncn.Spec{Op: ncn.OpRebuild})
 
-			n.Site.Backups = wrong
-			requireNoWritesBy(n, func() {
-				require.ErrorIs(t, n.ContinueJob(jobs, id), lifecycle.Incomplete)
-				for _, v := range []rig.Operation{ncn.Rebuild, ncn.Wipe, ncn.Backup, ncn.Restore, ncn.PostRebuildKube, ncn.Uncordon} {
-					require.ErrorIs(t, n.RunOp(v), lifecycle.Precondition)
-				}
+					n.Site.Backups = wrong
+					requireNoWritesBy(n, func() {
+						require.ErrorIs(t, n.ContinueJob(jobs, id), lifecycle.Incomplete)
+						for _, operation := range operations {
+							require.ErrorIs(t, n.RunOp(operation), lifecycle.Precondition)
+						}
+					})
+					states, err := n.Site.NodeStates(t.Context(), node)
+					require.NoError(t, err)
+					require.NotEmpty(t, states[0].Errors["backups"])
+
+					n.Site.Backups = n.Backups()
+					require.NoError(t, n.ContinueJob(jobs, id))
+					n.RequireInService("mine")
+				})
 			})
-			states, err := n.Site.NodeStates(t.Context(), node)
-			require.NoError(t, err)
-			require.NotEmpty(t, states[0].Errors["backups"])
-
-			n.Site.Backups = n.Backups()
-			require.NoError(t, n.ContinueJob(jobs, id))
-			n.RequireInService("mine")
-		})
+		}
 	}
 }
 
 func TestRunIsNotResumedWithAnotherStore(t *testing.T) {
-	forEachWrongStore(t, "ncn-w002", func(t *testing.T, n *rig.NodeFixture, wrong backup.Store) {
-		n.WriteFileNow("mine")
-		id := n.KillJobAfter("arm", rig.RebuildSpec(n.Name))
-		n.Site.Backups = wrong
-		requireNoWritesBy(n, func() { require.ErrorIs(t, n.Jobs().Execute(t.Context(), id), lifecycle.Incomplete) })
+	for kind, newWrongStore := range wrongStores {
+		t.Run(kind, func(t *testing.T) {
+			wrong := newWrongStore(t)
+			rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
+				n.WriteFileNow("mine")
+				id := n.KillJobAfter("arm", rig.RebuildSpec(n.Name))
 
-		n.Site.Backups = n.Backups()
-		require.NoError(t, n.ContinueJob(n.Jobs(), id))
-		n.RequireInService("mine")
-	})
+				n.Site.Backups = wrong
+				requireNoWritesBy(n, func() {
+					require.ErrorIs(t, n.Jobs().Execute(t.Context(), id), lifecycle.Incomplete)
+				})
+
+				n.Site.Backups = n.Backups()
+				require.NoError(t, n.ContinueJob(n.Jobs(), id))
+				n.RequireInService("mine")
+			})
+		})
+	}
 }
 
 func TestCancelDisarmsWithoutTheStore(t *testing.T) {
-	forEachWrongStore(t, "ncn-w002", func(t *testing.T, n *rig.NodeFixture, wrong backup.Store) {
-		id := n.KillJobAfter("arm", rig.RebuildSpec(n.Name))
-		n.Site.Backups = wrong
-		require.NoError(t, n.Jobs().Cancel(t.Context(), id, "test"))
-		require.Error(t, n.Jobs().Execute(t.Context(), id))
-		require.NotContains(t, rig.RepairsOf(t, n.Site, n.Name), ncn.OpDisarm)
-	})
+	for kind, newWrongStore := range wrongStores {
+		t.Run(kind, func(t *testing.T) {
+			wrong := newWrongStore(t)
+			rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
+				id := n.KillJobAfter("arm", rig.RebuildSpec(n.Name))
+				n.Site.Backups = wrong
+
+				require.NoError(t, n.Jobs().Cancel(t.Context(), id, "test"))
+				require.Error(t, n.Jobs().Execute(t.Context(), id))
+
+				require.False(t, rig.IsArmed(t, n.Cluster, n.Name))
+			})
+		})
+	}
 }
 
 func TestPinnedStoreProtectsASecondController(t *testing.T) {
-	forEachWrongStore(t, "ncn-w002", func(t *testing.T, n *rig.NodeFixture, wrong backup.Store) {
-		id, err := n.Site.CheckBackupStore(t.Context())
-		require.NoError(t, err)
-		n.Site.BackupStoreID, n.Site.Backups, n.Site.Journal = id, wrong, n.NewJournal()
+	for kind, newWrongStore := range wrongStores {
+		t.Run(kind, func(t *testing.T) {
+			wrong := newWrongStore(t)
+			rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
+				id, err := n.Site.CheckBackupStore(t.Context())
+				require.NoError(t, err)
+				n.Site.BackupStoreID = id
+				n.Site.Backups = wrong
+				n.Site.Journal = n.NewJournal()
 
-		err = n.RequireRefused(ncn.Rebuild)
-		require.ErrorIs(t, err, lifecycle.Precondition)
-		require.NotErrorIs(t, err, ncn.ErrNewBackupStore)
-		require.NoError(t, ncn.Reboot(t.Context(), n.Site.Host(n.Name)))
-	})
+				err = n.RequireRefused(ncn.Rebuild)
+				require.ErrorIs(t, err, lifecycle.Precondition)
+				require.NotErrorIs(t, err, ncn.ErrNewBackupStore)
+				require.NoError(t, ncn.Reboot(t.Context(), n.Site.Host(n.Name)), "a reboot needs no backups")
+			})
+		})
+	}
 }
 
 func TestNewSiteMustInitializeItsStore(t *testing.T) {
-	store := dirstore.New(dirstore.Config{Dir: t.TempDir()})
+	store := newEmptyStore(t)
 	rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
 		n.Site.Backups = store
 		n.SetStoresForChecks(n.Site.Journal, store)
+
 		require.ErrorIs(t, n.RequireRefused(ncn.Rebuild, ncn.FromBackup(ncn.NoFiles)), ncn.ErrNewBackupStore)
+
 		_, err := backup.InitStore(t.Context(), store)
 		require.NoError(t, err)
 		n.MustRunOps(ncn.Rebuild)
@@ -111,6 +144,7 @@ func TestDeadStorageNodeGetsAllPathsOfItsBackup(t *testing.T) {
 		n.CrashNode()
 
 		require.NoError(t, n.RunOp(ncn.Rebuild, ncn.Unreachable()))
+
 		text, err := n.Machine.ReadFile(file)
 		require.NoError(t, err)
 		require.Equal(t, "irreplaceable", string(text))
@@ -119,17 +153,18 @@ func TestDeadStorageNodeGetsAllPathsOfItsBackup(t *testing.T) {
 }
 
 func TestRetentionKeepsTheOnlyBackupWithFiles(t *testing.T) {
-	for name, addPartialBackup := range map[string]func(*rig.NodeFixture){
+	tests := map[string]func(*rig.NodeFixture){
 		"attempts on a dead node": func(n *rig.NodeFixture) {
 			n.CrashNode()
-			defer n.FailStep("boot-device")()
-			require.Error(n.T, n.RunOp(ncn.Rebuild, ncn.Unreachable()))
+			failRebuildAt(n, "boot-device", ncn.Unreachable())
 		},
 		"backups of a node that was not restored": func(n *rig.NodeFixture) {
 			rig.InstallByHand(n.T, n.Cluster, n.Name)
 			n.MustRunOps(ncn.Backup)
 		},
-	} {
+	}
+
+	for name, addPartialBackup := range tests {
 		t.Run(name, func(t *testing.T) {
 			rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
 				n.WriteFileNow("mine")
@@ -141,6 +176,7 @@ func TestRetentionKeepsTheOnlyBackupWithFiles(t *testing.T) {
 				options := n.Site.BackupOptionsOf(lifecycle.Node{Name: n.Name, Role: lifecycle.Worker})
 				_, err := backup.ApplyRetentionPolicy(t.Context(), n.Backups(), n.Name,
 					backup.RetentionPolicy{KeepLast: 1}, options...)
+
 				require.NoError(t, err)
 				require.Contains(t, n.ReadBackedUpFiles(), "mine")
 			})
@@ -148,6 +184,7 @@ func TestRetentionKeepsTheOnlyBackupWithFiles(t *testing.T) {
 	}
 }
 
+// The rebuild of a dead node stores a record without files, which cannot be restored.
 func TestRecordWithoutFilesIsNoBackupToChoose(t *testing.T) {
 	rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
 		n.MustRunOps(ncn.Backup)
@@ -155,29 +192,29 @@ func TestRecordWithoutFilesIsNoBackupToChoose(t *testing.T) {
 		n.FailJobAt("boot-device", ncn.Spec{Op: ncn.OpRebuild, Consent: rig.ConsentToUnreachable(n.Name)})
 		record, err := backup.Latest(t.Context(), n.Backups(), n.Name)
 		require.NoError(t, err)
+
 		err = n.RequireRefused(ncn.Rebuild, ncn.Unreachable(), ncn.FromBackup(record.Prefix))
+
 		require.ErrorIs(t, err, lifecycle.Precondition)
 	})
 }
 
 func TestRetentionKeepsTheChosenBackupOfAWipedNode(t *testing.T) {
-	t.Run("worker", func(t *testing.T) {
-		rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
-			n.WriteFileNow("wanted")
-			n.MustRunOps(ncn.Backup)
-			b, err := backup.Latest(t.Context(), n.Backups(), n.Name)
-			require.NoError(t, err)
-			n.WriteFileNow("bad")
-			n.MustRunOps(ncn.Backup)
-			jobs, id := n.FailJobAt(
-				"power-on",
-				ncn.Spec{Op: ncn.OpRebuild, Consent: rig.ConsentToBackup(n.Name, b.Prefix)},
-			)
-			time.Sleep(time.Hour)
-			_, err = backup.ApplyRetentionPolicy(t.Context(), n.Backups(), n.Name, backup.RetentionPolicy{KeepLast: 1},
-				n.Site.BackupOptionsOf(lifecycle.Node{Name: n.Name, Role: lifecycle.Worker})...)
-			require.NoError(t, err)
-			require.NoError(t, n.ContinueJob(jobs, id))
-		})
+	rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
+		n.WriteFileNow("wanted")
+		n.MustRunOps(ncn.Backup)
+		chosen, err := backup.Latest(t.Context(), n.Backups(), n.Name)
+		require.NoError(t, err)
+		n.WriteFileNow("bad")
+		n.MustRunOps(ncn.Backup)
+		spec := ncn.Spec{Op: ncn.OpRebuild, Consent: rig.ConsentToBackup(n.Name, chosen.Prefix)}
+		jobs, id := n.FailJobAt("power-on", spec)
+		time.Sleep(time.Hour)
+
+		_, err = backup.ApplyRetentionPolicy(t.Context(), n.Backups(), n.Name, backup.RetentionPolicy{KeepLast: 1},
+			n.Site.BackupOptionsOf(lifecycle.Node{Name: n.Name, Role: lifecycle.Worker})...)
+
+		require.NoError(t, err)
+		require.NoError(t, n.ContinueJob(jobs, id))
 	})
 }

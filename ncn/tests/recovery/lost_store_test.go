@@ -23,29 +23,36 @@ func replaceStore(t *testing.T, site *ncn.Site) {
 	}
 }
 
+// failRebuildAt runs a rebuild that fails at the step, and then removes the fault.
 func failRebuildAt(n *rig.NodeFixture, step string, opts ...ncn.Option) {
-	defer n.FailStep(step)()
+	repair := n.FailStep(step)
+	defer repair()
 	require.Error(n.T, n.RunOp(ncn.Rebuild, opts...))
 }
 
 func TestNewBackupStoreDoesNotReturnAnUnrestoredNode(t *testing.T) {
-	for name, reinstall := range map[string]func(*rig.NodeFixture){
-		"rebuild":    func(n *rig.NodeFixture) { failRebuildAt(n, "restore") },
-		"operations": func(n *rig.NodeFixture) { n.WipeStepByStep(); n.MustRunOps(ncn.Reboot) },
+	tests := map[string]func(*rig.NodeFixture){
+		"rebuild": func(n *rig.NodeFixture) { failRebuildAt(n, "restore") },
+		"operations": func(n *rig.NodeFixture) {
+			n.WipeStepByStep()
+			n.MustRunOps(ncn.Reboot)
+		},
 		"dead node": func(n *rig.NodeFixture) {
 			n.MustRunOps(ncn.Backup)
 			n.CrashNode()
 			failRebuildAt(n, "restore", ncn.Unreachable())
 		},
-	} {
+	}
+
+	for name, reinstall := range tests {
 		t.Run(name, func(t *testing.T) {
 			rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
 				reinstall(n)
 				replaceStore(t, n.Site)
 
 				for range 2 { // a backup of the new installation must not count as its restore
-					for _, v := range []rig.Operation{ncn.Uncordon, ncn.Unlock, ncn.PostRebuildKube} {
-						require.ErrorIs(t, n.RequireRefused(v), lifecycle.Precondition)
+					for _, operation := range []rig.Operation{ncn.Uncordon, ncn.Unlock, ncn.PostRebuildKube} {
+						require.ErrorIs(t, n.RequireRefused(operation), lifecycle.Precondition)
 					}
 					require.ErrorAs(t, n.RunOp(ncn.Rebuild), new(*ncn.ConsentError))
 					require.Contains(t, n.RequireBackupChoice(ncn.Restore), ncn.CurrentFiles)
@@ -66,7 +73,9 @@ func TestRebootDoesNotReturnANodeWhoseBackupIsLost(t *testing.T) {
 	rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
 		failRebuildAt(n, "restore")
 		replaceStore(t, n.Site)
+
 		err := n.RunOp(ncn.Reboot)
+
 		require.True(t, rig.IsCordoned(n.Cluster, n.Name), "%v", err)
 	})
 }
@@ -78,6 +87,7 @@ func TestStorageNodeWhoseBackupIsLostReturnsOnlyByForce(t *testing.T) {
 		n.CrashNode()
 		failRebuildAt(n, "restore", ncn.Unreachable())
 		replaceStore(t, n.Site)
+
 		require.ErrorIs(t, n.RequireRefused(ncn.PostRebuild), lifecycle.Precondition)
 
 		require.NoError(t, n.RunOp(ncn.Unlock, ncn.Force(rig.Reason)))
@@ -88,16 +98,19 @@ func TestStorageNodeWhoseBackupIsLostReturnsOnlyByForce(t *testing.T) {
 
 func TestJobAsksForFilesAfterItsStoreIsReplaced(t *testing.T) {
 	for _, node := range []string{"worker2", "master2"} {
-		rig.RunOnKubeadmNode(t, node, rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
-			spec := n.Spec()
-			n.FailJobAt("restore", spec)
-			replaceStore(t, n.Site)
-			require.Error(t, n.ContinueJob())
-			require.True(t, rig.IsCordoned(n.Cluster, node))
+		t.Run(node, func(t *testing.T) {
+			rig.RunOnKubeadmNode(t, node, rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+				spec := n.Spec()
+				n.FailJobAt("restore", spec)
+				replaceStore(t, n.Site)
 
-			spec.Consent = rig.ConsentToBackup(node, ncn.CurrentFiles)
-			require.NoError(t, n.UpdateJob(spec))
-			require.False(t, rig.IsCordoned(n.Cluster, node))
+				require.Error(t, n.ContinueJob())
+				require.True(t, rig.IsCordoned(n.Cluster, node))
+
+				spec.Consent = rig.ConsentToBackup(node, ncn.CurrentFiles)
+				require.NoError(t, n.UpdateJob(spec))
+				require.False(t, rig.IsCordoned(n.Cluster, node))
+			})
 		})
 	}
 }
@@ -107,7 +120,9 @@ func TestNewBackupStoreDoesNotHoldAnIntactNode(t *testing.T) {
 		n.WriteFileNow("mine")
 		failRebuildAt(n, "wipe")
 		replaceStore(t, n.Site)
+
 		n.MustRunOps(ncn.Rebuild)
+
 		n.RequireInService("mine")
 	})
 }
@@ -121,6 +136,7 @@ func TestOutdatedCopyOfTheStoreIsNotRestoredSilently(t *testing.T) {
 		n.WriteFileNow("newer")
 		failRebuildAt(n, "restore")
 
+		// The store is replaced by a copy that has only the older backup.
 		objects, err := n.Site.Backups.List(t.Context(), "ncn-")
 		require.NoError(t, err)
 		for _, o := range objects {
@@ -131,6 +147,7 @@ func TestOutdatedCopyOfTheStoreIsNotRestoredSilently(t *testing.T) {
 
 		rig.RequireConsentError(t, n.RunOp(ncn.Rebuild), "backup")
 		require.Contains(t, n.RequireBackupChoice(ncn.Restore), older)
+
 		require.NoError(t, n.RunOp(ncn.Rebuild, ncn.FromBackup(older)))
 		n.RequireInService("older")
 	})

@@ -16,21 +16,10 @@ import (
 
 const outageTimeout = 2 * time.Hour
 
-// forEachBreakage runs test twice. Its breakCalls makes an operation fail, or hang, for good.
-func forEachBreakage(t *testing.T, layout fakes.Layout, test func(f *rig.Fixture, breakCalls func(fakes.Op))) {
-	for _, how := range []string{"calls fail", "calls hang"} {
-		rig.Subtest(t, how, layout, func(_ *testing.T, f *rig.Fixture) {
-			f.PollLessOften()
-			f.Site.Timeouts.Outage = outageTimeout
-			test(f, func(op fakes.Op) {
-				if calls := op.On("").Times(1 << 30); how == "calls hang" {
-					f.Hang(calls)
-				} else {
-					f.Fail(calls, lifecycle.Unavailable)
-				}
-			})
-		})
-	}
+// outages lists the two ways in which a service can be down. Each breaks all later calls of a kind.
+var outages = map[string]func(*rig.Fixture, fakes.Op){
+	"calls fail": func(f *rig.Fixture, op fakes.Op) { f.Fail(op.On("").Times(rig.EveryCall), lifecycle.Unavailable) },
+	"calls hang": func(f *rig.Fixture, op fakes.Op) { f.Hang(op.On("").Times(rig.EveryCall)) },
 }
 
 // requireStoppedAfterOutageTimeout allows for the steps that do not need the service, and for the
@@ -42,49 +31,70 @@ func requireStoppedAfterOutageTimeout(t *testing.T, err error, outageStart time.
 }
 
 func TestOutageTimeoutIsTheTotalWhenTheLockTableCannotBeWritten(t *testing.T) {
-	forEachBreakage(t, rig.PlainLayout(), func(f *rig.Fixture, breakCalls func(fakes.Op)) {
-		var start time.Time
-		f.After("admit", func() { start = time.Now(); breakCalls(fakes.KubeUpdateObject) })
+	for name, breakCalls := range outages {
+		rig.Subtest(t, name, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+			f.PollLessOften()
+			f.Site.Timeouts.Outage = outageTimeout
+			var start time.Time
+			f.After("admit", func() {
+				start = time.Now()
+				breakCalls(f, fakes.KubeUpdateObject)
+			})
 
-		err := f.Run(ncn.OpRebuild, "worker1")
+			err := f.Run(ncn.OpRebuild, "worker1")
 
-		requireStoppedAfterOutageTimeout(f.T, err, start)
-	})
+			requireStoppedAfterOutageTimeout(t, err, start)
+		})
+	}
 }
 
 // The join waits for an hour before it fails.
 func TestOutageTimeoutIncludesTheWaitOfTheStep(t *testing.T) {
-	forEachBreakage(t, rig.PlainLayout(), func(f *rig.Fixture, breakCalls func(fakes.Op)) {
-		var start time.Time
-		f.After("boot", func() { start = time.Now(); breakCalls(fakes.KubeRead) })
+	for name, breakCalls := range outages {
+		rig.Subtest(t, name, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+			f.PollLessOften()
+			f.Site.Timeouts.Outage = outageTimeout
+			var start time.Time
+			f.After("boot", func() {
+				start = time.Now()
+				breakCalls(f, fakes.KubeRead)
+			})
 
-		err := f.Run(ncn.OpRebuild, "worker1")
+			err := f.Run(ncn.OpRebuild, "worker1")
 
-		requireStoppedAfterOutageTimeout(f.T, err, start)
-	})
+			requireStoppedAfterOutageTimeout(t, err, start)
+		})
+	}
 }
 
 // The wait for CFS has a timeout of four hours.
 func TestOutageTimeoutEndsALongerWait(t *testing.T) {
-	forEachBreakage(t, rig.SmallestCSM(), func(f *rig.Fixture, breakCalls func(fakes.Op)) {
-		var start time.Time
-		f.Site.Observer = func(e lifecycle.Event) {
-			if e.Type == lifecycle.EventStep && e.Summary == "wait until ncn-w002 is configured" {
-				start = time.Now()
-				breakCalls(fakes.CFSRead)
+	for name, breakCalls := range outages {
+		rig.Subtest(t, name, rig.SmallestCSM(), func(t *testing.T, f *rig.Fixture) {
+			f.PollLessOften()
+			f.Site.Timeouts.Outage = outageTimeout
+			var start time.Time
+			f.Site.Observer = func(e lifecycle.Event) {
+				if e.Type == lifecycle.EventStep && e.Summary == "wait until ncn-w002 is configured" {
+					start = time.Now()
+					breakCalls(f, fakes.CFSRead)
+				}
 			}
-		}
 
-		err := f.Run(ncn.OpRebuild, "ncn-w002")
+			err := f.Run(ncn.OpRebuild, "ncn-w002")
 
-		requireStoppedAfterOutageTimeout(f.T, err, start)
-	})
+			requireStoppedAfterOutageTimeout(t, err, start)
+		})
+	}
 }
 
 func TestOutageTimeoutIsTheTotalOfAllSteps(t *testing.T) {
 	rig.Run(t, rig.SmallestCSM(), func(t *testing.T, f *rig.Fixture) {
 		const first = 90 * time.Minute
-		f.Site.PollInterval, f.Site.Timeouts.Outage = 20*time.Second, outageTimeout
+		f.Site.PollInterval = 20 * time.Second
+		f.Site.Timeouts.Outage = outageTimeout
+
+		// BSS is down for 90 minutes during one step, and permanently from a later step on.
 		var firstStart, secondStart atomic.Pointer[time.Time]
 		f.OnCall(func(c fakes.Call) error {
 			switch c.By.Step {
@@ -94,7 +104,8 @@ func TestOutageTimeoutIsTheTotalOfAllSteps(t *testing.T) {
 				secondStart.CompareAndSwap(nil, new(time.Now()))
 			}
 			isInFirst := firstStart.Load() != nil && time.Since(*firstStart.Load()) < first
-			if strings.HasPrefix(string(c.Op), "bss.") && (isInFirst || secondStart.Load() != nil) {
+			isDown := isInFirst || secondStart.Load() != nil
+			if strings.HasPrefix(string(c.Op), "bss.") && isDown {
 				return lifecycle.Unavailable
 			}
 			return nil
@@ -110,7 +121,10 @@ func TestOutageTimeoutIsTheTotalOfAllSteps(t *testing.T) {
 
 func TestSlowStepDoesNotUseUpTheOutageTimeout(t *testing.T) {
 	rig.Run(t, rig.SmallestCSM(), func(t *testing.T, f *rig.Fixture) {
-		f.Site.PollInterval, f.Site.Timeouts.Outage = 20*time.Second, 20*time.Minute
+		f.Site.PollInterval = 20 * time.Second
+		f.Site.Timeouts.Outage = 20 * time.Minute
+
+		// The step takes an hour, and only then is BSS down for 15 minutes.
 		var end atomic.Pointer[time.Time]
 		f.Site.Observer = func(e lifecycle.Event) {
 			if e.Type == lifecycle.EventStep && e.Step == "disarm" {

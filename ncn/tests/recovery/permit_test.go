@@ -2,7 +2,6 @@ package recovery_test
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
@@ -13,7 +12,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/blockdev"
 	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
@@ -24,23 +22,29 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// timeOutAtBoot returns a job that has stopped waiting for the node's new system, a month ago.
+// timeOutAtBoot writes "mine" to the node's file, and returns the ID of a rebuild that timed out a
+// month ago while waiting for the boot. The node has come up with its new OS since.
 func timeOutAtBoot(n *rig.NodeFixture) string {
 	n.WriteFileNow("mine")
 	spec := rig.RebuildSpec(n.Name)
 	spec.BootTimeout = lifecycle.Duration(100 * time.Second)
 	id := n.SubmitFailingJob(spec)
+
 	time.Sleep(rig.Month)
 	n.RunDueTimers()
 	require.True(n.T, n.Machine.IsUp())
-	require.Equal(n.T, 2, n.Machine.Generation())
+	require.Equal(n.T, rig.ReinstalledOnce, n.Machine.Generation())
 	return id
 }
 
 func TestContinueFinishesANodeThatCameUpLate(t *testing.T) {
 	rig.RunOnNodes(t, rig.NodeOfEachRole(), func(t *testing.T, n *rig.NodeFixture) {
-		require.NoError(t, n.ContinueJob(n.Jobs(), timeOutAtBoot(n)))
-		require.Equal(t, 2, n.Machine.Generation())
+		id := timeOutAtBoot(n)
+
+		err := n.ContinueJob(n.Jobs(), id)
+
+		require.NoError(t, err)
+		require.Equal(t, rig.ReinstalledOnce, n.Machine.Generation())
 		require.Equal(t, "mine", n.ReadFile())
 		require.Empty(t, rig.RepairsOf(t, n.Site, n.Name))
 	})
@@ -58,12 +62,12 @@ func TestContinueDoesNotEraseAServingNodeWithoutABackup(t *testing.T) {
 		keepCurrent := rig.SpecsAdvisedFor(t, n.Jobs(), id, job.RemedyUpdate)[1]
 		require.NoError(t, n.Jobs().Update(t.Context(), id, keepCurrent))
 		require.NoError(t, n.Jobs().Execute(t.Context(), id))
-		require.Equal(t, 2, n.Machine.Generation())
+		require.Equal(t, rig.ReinstalledOnce, n.Machine.Generation())
 		require.Equal(t, "written while the node served", n.ReadFile())
 	})
 }
 
-// Nobody has seen the new installation, and now it is off.
+// No run has seen the new installation, and now the node is off.
 func TestContinueAsksBeforeItErasesAnInstallationThatNobodyHasSeen(t *testing.T) {
 	rig.RunOnNodes(t, rig.WorkerAndMaster(), func(t *testing.T, n *rig.NodeFixture) {
 		id := timeOutAtBoot(n)
@@ -71,7 +75,7 @@ func TestContinueAsksBeforeItErasesAnInstallationThatNobodyHasSeen(t *testing.T)
 		n.CrashNode()
 
 		rig.RequireConsentError(t, n.ContinueJob(n.Jobs(), id), "unreachable")
-		require.Equal(t, 2, n.Machine.Generation())
+		require.Equal(t, rig.ReinstalledOnce, n.Machine.Generation())
 	})
 }
 
@@ -79,32 +83,41 @@ func TestLateHostKeyNeedsTheSitesSource(t *testing.T) {
 	rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
 		id := timeOutAtBoot(n)
 		n.Site.HostKeys = ncn.HostKeyCA
+
 		requireNoWritesBy(n, func() { require.ErrorIs(t, n.ContinueJob(n.Jobs(), id), lifecycle.Denied) })
 	})
 }
 
+// requireLaterOperationsFinishRebuild runs the operations that follow the boot, and requires that
+// they return the node to service without another installation.
 func requireLaterOperationsFinishRebuild(n *rig.NodeFixture) {
 	n.T.Helper()
 	n.MustRunOps(ncn.Restore, ncn.PostRebuild)
 	if !n.IsStorage() {
 		n.MustRunOps(ncn.PostRebuildKube)
 	}
-	require.Equal(n.T, 2, n.Machine.Generation())
+
+	require.Equal(n.T, rig.ReinstalledOnce, n.Machine.Generation())
 	n.RequireInService("mine")
 }
 
 func TestContinuedRebootDoesNotBootItsNewSystemAgain(t *testing.T) {
-	for name, fail := range map[string]func(*rig.NodeFixture) string{
+	tests := map[string]func(*rig.NodeFixture) string{
 		"the node came up late":   (*rig.NodeFixture).TimeOutAtRebootAfterWipe,
 		"the node was left armed": (*rig.NodeFixture).FailToDisarmAfterWipe,
-	} {
+	}
+
+	for name, fail := range tests {
 		t.Run(name, func(t *testing.T) {
 			rig.RunOnNodes(t, rig.NodeOfEachRole(), func(t *testing.T, n *rig.NodeFixture) {
 				id := fail(n)
 				boot := n.Machine.BootID()
-				require.NoError(t, n.ContinueJob(n.Jobs(), id))
+
+				err := n.ContinueJob(n.Jobs(), id)
+
+				require.NoError(t, err)
 				require.Equal(t, boot, n.Machine.BootID())
-				require.False(t, bss.IsDiskWipeArmed(bootParams(n)))
+				require.False(t, rig.IsArmed(t, n.Cluster, n.Name))
 				require.True(t, n.IsStorage() || rig.IsCordoned(n.Cluster, n.Name))
 				requireLaterOperationsFinishRebuild(n)
 			})
@@ -138,24 +151,19 @@ func TestContinuedRebootRepeatsTheFailedActionOfItsSecondBoot(t *testing.T) {
 		require.Error(t, n.ContinueJob(n.Jobs(), id))
 		require.NoError(t, n.ContinueJob(n.Jobs(), id))
 		require.True(t, tune.hasSucceeded)
+
 		n.MustRunOps(ncn.PostRebuildKube)
 	})
-}
-
-// workWithCleanup has a step that does nothing, and a final step.
-type workWithCleanup struct{ cleanUp func(context.Context) error }
-
-func (workWithCleanup) Plan(context.Context, ncn.Task) (json.RawMessage, error) { return nil, nil }
-
-func (w workWithCleanup) Steps(ncn.Task, json.RawMessage) (steps, finally []lifecycle.Step) {
-	return []lifecycle.Step{{ID: "do", Effect: lifecycle.Idempotent, Do: func(context.Context) error { return nil }}},
-		[]lifecycle.Step{{ID: "undo", Effect: lifecycle.Idempotent, Do: w.cleanUp}}
 }
 
 func TestContinuedRebootRepeatsTheFailedCleanupOfARebuildsAction(t *testing.T) {
 	rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
 		var cleanup failingOnce
-		action := rig.AlwaysAction("firmware", ncn.Off, workWithCleanup{cleanup.do})
+		work := rig.OwnFixedSteps(
+			[]lifecycle.Step{{ID: "do", Effect: lifecycle.Idempotent, Do: func(context.Context) error { return nil }}},
+			lifecycle.Step{ID: "undo", Effect: lifecycle.Idempotent, Do: cleanup.do},
+		)
+		action := rig.AlwaysAction("firmware", ncn.Off, work)
 		action.Ops = []ncn.Op{ncn.OpRebuild}
 		n.Site.Actions = []ncn.Action{action}
 		n.WipeStepByStep()
@@ -171,18 +179,26 @@ func TestRestartAcceptsTheHostKeyOfANodeThatCameUpLate(t *testing.T) {
 	restartWith := func(restart rig.Operation) func(*testing.T, *rig.NodeFixture) {
 		return func(t *testing.T, n *rig.NodeFixture) {
 			n.TimeOutAtRebootAfterWipe()
+
 			require.NoError(t, n.RunOp(restart))
 			time.Sleep(time.Hour)
+
 			requireLaterOperationsFinishRebuild(n)
 		}
 	}
-	t.Run("power-cycle", func(t *testing.T) { runOnEachRoleOfCSM16(t, restartWith(ncn.PowerCycle)) })
+
+	for _, node := range rig.NodeOfEachRole() {
+		t.Run("power-cycle/"+node, func(t *testing.T) {
+			rig.RunOnNode(t, fakes.CSM16, node, restartWith(ncn.PowerCycle))
+		})
+	}
+
 	// A storage node does not pass the checks of a reboot before post-rebuild.
 	t.Run("reboot", func(t *testing.T) { rig.RunOnNodes(t, rig.WorkerAndMaster(), restartWith(ncn.Reboot)) })
 }
 
 func TestRebootRefusesAHostKeyThatNoPermitAdmits(t *testing.T) {
-	for name, spoil := range map[string]func(*rig.NodeFixture){
+	tests := map[string]func(*rig.NodeFixture){
 		"the site has another source of keys": func(n *rig.NodeFixture) { n.Site.HostKeys = ncn.HostKeyCA },
 		"the store is another one":            func(n *rig.NodeFixture) { n.Site.BackupStoreID = "other" },
 		"the site has no store":               func(n *rig.NodeFixture) { n.Site.Backups = nil },
@@ -192,11 +208,15 @@ func TestRebootRefusesAHostKeyThatNoPermitAdmits(t *testing.T) {
 			other := []string{n.Cluster.Machine("ncn-m001").PublicHostKey()}
 			require.NoError(n.T, n.Exec().SetHostKeys(n.T.Context(), lifecycle.Node{Name: n.Name}, other))
 		},
-	} {
+	}
+
+	for name, arrange := range tests {
 		t.Run(name, func(t *testing.T) {
 			rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
 				n.TimeOutAtRebootAfterWipe()
-				spoil(n)
+
+				arrange(n)
+
 				require.ErrorIs(t, n.RequireRefused(ncn.Reboot), lifecycle.Denied)
 			})
 		})
@@ -207,7 +227,10 @@ func TestNewRebuildBacksUpANodeThatCameUpLate(t *testing.T) {
 	rig.RunOnNodes(t, rig.WorkerAndMaster(), func(t *testing.T, n *rig.NodeFixture) {
 		timeOutAtBoot(n)
 		n.WriteFileNow("newest")
-		require.NoError(t, n.RunOp(ncn.Rebuild, ncn.Unreachable(), ncn.FromBackup(ncn.CurrentFiles)))
+
+		err := n.RunOp(ncn.Rebuild, ncn.Unreachable(), ncn.FromBackup(ncn.CurrentFiles))
+
+		require.NoError(t, err)
 		require.Equal(t, "newest", n.ReadFile())
 	})
 }
@@ -217,11 +240,13 @@ func TestResumedRunDoesNotEraseALaterInstallation(t *testing.T) {
 		"bmc-check", "drain", "backup", "permit", "wipe", "record-erased", "arm", "power-off", "remove", "power-on",
 		"host-key", "spend-permit", "restore",
 	}
+
 	for _, step := range steps {
 		for _, state := range []string{"on", "off"} {
 			t.Run(step+"/"+state, func(t *testing.T) {
 				rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
 					id := n.KillJobAfter(step, rig.RebuildSpec(n.Name))
+
 					time.Sleep(time.Hour)
 					require.NoError(t, n.WithOtherJournal().RunOp(ncn.Rebuild, ncn.Unreachable()))
 					time.Sleep(rig.Month)
@@ -229,6 +254,7 @@ func TestResumedRunDoesNotEraseALaterInstallation(t *testing.T) {
 					if state == "off" {
 						n.CrashNode()
 					}
+
 					requireNoWritesBy(n, func() { require.Error(t, n.Jobs().Execute(t.Context(), id)) })
 					require.Equal(t, "newest", n.ReadFile())
 				})
@@ -248,25 +274,24 @@ func requireNoWritesBy(n *rig.NodeFixture, f func()) {
 func TestResumedRunDoesNotEraseAnInstallationMadeByHand(t *testing.T) {
 	for _, step := range []string{"bmc-check", "record-erased"} {
 		for _, state := range []string{"on", "off"} {
-			rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
-				id := n.KillJobAfter(step, rig.RebuildSpec(n.Name))
-				rig.InstallByHand(t, n.Cluster, n.Name)
-				n.WriteFileNow("newest")
-				if state == "off" {
-					n.CrashNode()
-				}
-				require.Error(t, n.Jobs().Execute(t.Context(), id))
-				require.Equal(t, "newest", n.ReadFile())
-				require.False(t, bss.IsDiskWipeArmed(bootParams(n)), "%s, %s", step, state)
+			t.Run(step+"/"+state, func(t *testing.T) {
+				rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
+					id := n.KillJobAfter(step, rig.RebuildSpec(n.Name))
+					rig.InstallByHand(t, n.Cluster, n.Name)
+					n.WriteFileNow("newest")
+					if state == "off" {
+						n.CrashNode()
+					}
+
+					err := n.Jobs().Execute(t.Context(), id)
+
+					require.Error(t, err)
+					require.Equal(t, "newest", n.ReadFile())
+					require.False(t, rig.IsArmed(t, n.Cluster, n.Name))
+				})
 			})
 		}
 	}
-}
-
-func bootParams(n *rig.NodeFixture) bss.Entry {
-	e, err := n.BSS().Get(n.T.Context(), n.Machine.XName())
-	require.NoError(n.T, err)
-	return e
 }
 
 func TestResumedRunLeavesANodeThatTheOperationsHaveFinished(t *testing.T) {
@@ -275,19 +300,23 @@ func TestResumedRunLeavesANodeThatTheOperationsHaveFinished(t *testing.T) {
 		n.WithOtherJournal().MustRunOps(ncn.Restore, ncn.PostRebuild)
 		_ = n.WithOtherJournal().RunOp(ncn.PostRebuildKube) // the old run's cordon may stay
 		require.NoError(t, n.Machine.PutFile("/var/lib/lifecycle/files", fakes.File{Data: []byte("restored x y\n")}))
+
 		requireNoWritesBy(n, func() { require.Error(t, n.Jobs().Execute(t.Context(), id)) })
 	})
 }
 
 func TestRebootOfAnArmedNodeNeedsThePermitOfAWipe(t *testing.T) {
-	for _, isOff := range []bool{false, true} {
-		rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
-			n.MustRunOps(ncn.Backup, ncn.Drain)
-			rig.ArmByHand(t, n.Cluster, n.Name)
-			if isOff {
-				n.CrashNode()
-			}
-			require.ErrorIs(t, n.RequireRefused(ncn.Reboot), lifecycle.Precondition)
+	for name, isOff := range map[string]bool{"on": false, "off": true} {
+		t.Run(name, func(t *testing.T) {
+			rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
+				n.MustRunOps(ncn.Backup, ncn.Drain)
+				rig.ArmByHand(t, n.Cluster, n.Name)
+				if isOff {
+					n.CrashNode()
+				}
+
+				require.ErrorIs(t, n.RequireRefused(ncn.Reboot), lifecycle.Precondition)
+			})
 		})
 	}
 }
@@ -299,6 +328,7 @@ func TestPermitOfAWipeEndsWithTheNextBoot(t *testing.T) {
 		rig.InstallByHand(t, n.Cluster, n.Name)
 		rig.ArmByHand(t, n.Cluster, n.Name)
 		n.CrashNode()
+
 		require.ErrorIs(t, n.RequireRefused(ncn.Reboot), lifecycle.Precondition)
 	})
 }
@@ -309,7 +339,9 @@ func TestDamagedPermitPermitsNothing(t *testing.T) {
 		n.MustRunOps(ncn.Drain, ncn.Wipe)
 		n.CrashNode()
 		fakeaccess.ClusterOf(n.Cluster).CorruptObjects("ncn-permits/")
+
 		require.ErrorIs(t, n.RequireRefused(ncn.Reboot), lifecycle.Precondition)
+
 		require.NoError(t, n.RunOp(ncn.Rebuild, ncn.Unreachable()))
 		require.Equal(t, "mine", n.ReadFile())
 	})
@@ -318,20 +350,23 @@ func TestDamagedPermitPermitsNothing(t *testing.T) {
 func TestCanceledRebuildDoesNotCallAnIntactNodeErased(t *testing.T) {
 	rig.RunOnNodes(t, []string{"ncn-w002", "ncn-m002"}, func(t *testing.T, n *rig.NodeFixture) {
 		n.MustRunOps(ncn.Backup)
-		n.Fail(fakes.Exec.On(n.Name).Times(1<<20), lifecycle.Unavailable)
-		var said []string
+		n.Fail(fakes.Exec.On(n.Name).Times(rig.EveryCall), lifecycle.Unavailable)
+		var messages []string
 		n.Site.Observer = func(e lifecycle.Event) {
 			if e.Type == lifecycle.EventResult {
-				said = append(said, e.Detail)
+				messages = append(messages, e.Detail)
 			}
 			if e.Type == lifecycle.EventResult && e.Step == "power-off" {
 				cancel := journal.Request{Action: journal.ActionCancel, Actor: "operator", Time: time.Now()}
 				require.NoError(t, n.Site.Journal.Signal(t.Context(), e.Run, cancel))
 			}
 		}
-		require.Error(t, n.RunOp(ncn.Rebuild, ncn.Unreachable()))
-		require.Equal(t, 1, n.Machine.Generation())
-		require.NotContains(t, strings.Join(said, "\n"), "erased")
+
+		err := n.RunOp(ncn.Rebuild, ncn.Unreachable())
+
+		require.Error(t, err)
+		require.Equal(t, rig.NeverReinstalled, n.Machine.Generation())
+		require.NotContains(t, strings.Join(messages, "\n"), "erased")
 		require.Equal(t, ncn.OpPowerOn, rig.RepairsOf(t, n.Site, n.Name)[0].Repair)
 	})
 }
@@ -367,44 +402,63 @@ func removeSystemDisks(n *rig.NodeFixture) {
 
 // Images before CSM 1.5 partition the two smallest disks if they find no system.
 func TestDeadStorageNodeWithoutSystemDisksIsNotBooted(t *testing.T) {
-	for release, opts := range map[fakes.Release][]ncn.Option{
-		fakes.CSM12: nil, fakes.CSM14: nil, fakes.CSM16: {goodImage()}, // whose name shows no release
-	} {
-		rig.RunOnNode(t, release, "ncn-s002", func(t *testing.T, n *rig.NodeFixture) {
-			n.MustRunOps(ncn.Backup)
-			n.CrashNode()
-			removeSystemDisks(n)
-			rig.RequireConsentError(t, n.RequireRefused(ncn.Rebuild, append(opts, ncn.Unreachable())...), ncn.LossOSDs)
+	optsByRelease := map[fakes.Release][]ncn.Option{
+		fakes.CSM12: nil,
+		fakes.CSM14: nil,
+		fakes.CSM16: {goodImage()}, // the name of this image does not indicate a release
+	}
+
+	for release, opts := range optsByRelease {
+		t.Run(string(release), func(t *testing.T) {
+			rig.RunOnNode(t, release, "ncn-s002", func(t *testing.T, n *rig.NodeFixture) {
+				n.MustRunOps(ncn.Backup)
+				n.CrashNode()
+				removeSystemDisks(n)
+
+				err := n.RequireRefused(ncn.Rebuild, append(opts, ncn.Unreachable())...)
+
+				rig.RequireConsentError(t, err, ncn.LossOSDs)
+			})
 		})
 	}
 }
 
+// The resumed run records the wipe a month late. That does not count as a recent check of the
+// disks.
 func TestResumedRecordOfAWipeIsNoSightOfTheDisks(t *testing.T) {
 	rig.RunOnNode(t, fakes.CSM12, "ncn-s002", func(t *testing.T, n *rig.NodeFixture) {
 		id := n.KillJobAfter("wipe", rig.RebuildSpec(n.Name))
 		n.CrashNode()
 		time.Sleep(rig.Month)
 		removeSystemDisks(n)
-		require.ErrorIs(t, n.Jobs().Execute(t.Context(), id), lifecycle.Incomplete)
+
+		err := n.Jobs().Execute(t.Context(), id)
+
+		require.ErrorIs(t, err, lifecycle.Incomplete)
 		requireNoPowerOn(n)
 	})
 }
 
 func TestWipedStorageNodeIsNotBootedLongAfterItsDisksWereListed(t *testing.T) {
-	for name, goOn := range map[string]func(*rig.NodeFixture, string) error{
+	tests := map[string]func(*rig.NodeFixture, string) error{
 		"resume": func(n *rig.NodeFixture, id string) error { return n.Jobs().Execute(n.T.Context(), id) },
 		"cancel and continue": func(n *rig.NodeFixture, id string) error {
 			require.NoError(n.T, n.Jobs().Cancel(n.T.Context(), id, "test"))
 			_ = n.Jobs().Execute(n.T.Context(), id)
 			return n.ContinueJob(n.Jobs(), id)
 		},
-	} {
+	}
+
+	for name, proceed := range tests {
 		t.Run(name, func(t *testing.T) {
 			rig.RunOnNode(t, fakes.CSM12, "ncn-s002", func(t *testing.T, n *rig.NodeFixture) {
 				id := n.KillJobAfter("power-off", rig.RebuildSpec(n.Name))
 				time.Sleep(24 * time.Hour)
 				removeSystemDisks(n)
-				require.Error(t, goOn(n, id))
+
+				err := proceed(n, id)
+
+				require.Error(t, err)
 				requireNoPowerOn(n)
 			})
 		})
@@ -415,16 +469,17 @@ func TestWipedStorageNodeIsNotBootedLongAfterItsDisksWereListed(t *testing.T) {
 func TestRewoundRunDoesNotUseItsSpentPermit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 3})
-		p := rig.NewNodeFixture(t, cluster, "ncn-w002")
-		plan, err := rig.PlanHost(t.Context(), p.Site.Host(p.Name), ncn.OpRebuild, ncn.Worker)
+		n := rig.NewNodeFixture(t, cluster, "ncn-w002")
+		plan, err := rig.PlanHost(t.Context(), n.Site.Host(n.Name), ncn.OpRebuild, ncn.Worker)
 		require.NoError(t, err)
-		require.NoError(t, rig.RunPlan(t.Context(), p.Site, plan))
+		require.NoError(t, rig.RunPlan(t.Context(), n.Site, plan))
 
-		p.Site.Journal = journal.NewMemory()
-		again, err := rig.PlannerOf(p.Site)(t.Context(), plan.Kind, plan.Args, plan.Facts)
+		n.Site.Journal = journal.NewMemory()
+		again, err := rig.PlannerOf(n.Site)(t.Context(), plan.Kind, plan.Args, plan.Facts)
 		require.NoError(t, err)
 		again.Steps = again.Steps[1:] // the snapshot has the node identified
-		requireNoWritesBy(p, func() { require.Error(t, rig.RunPlan(t.Context(), p.Site, again)) })
+
+		requireNoWritesBy(n, func() { require.Error(t, rig.RunPlan(t.Context(), n.Site, again)) })
 	})
 }
 
@@ -432,35 +487,45 @@ func TestRebootIsNoNewInstallation(t *testing.T) {
 	rig.RunOnNodes(t, rig.WorkerAndMaster(), func(t *testing.T, n *rig.NodeFixture) {
 		n.MustRunOps(ncn.Backup)
 		n.WriteFileNow("newer than the backup")
+
 		n.MustRunOps(ncn.Reboot, ncn.Rebuild)
+
 		n.RequireInService("newer than the backup")
 	})
 }
 
 // A boot from disk leaves no trace in BSS, and the system disks of a wiped worker are intact.
 func TestWipedNodeThatMayHaveServedNeedsConsent(t *testing.T) {
-	for name, stop := range map[string]func(*rig.NodeFixture) string{
+	tests := map[string]func(*rig.NodeFixture) string{
 		"failed": func(n *rig.NodeFixture) string {
 			_, id := n.FailJobAt("power-on", ncn.Spec{Op: ncn.OpRebuild})
 			return id
 		},
 		"killed": func(n *rig.NodeFixture) string { return n.KillJobAfter("remove", rig.RebuildSpec(n.Name)) },
-	} {
-		rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
-			id := stop(n)
-			fromDisk := power.Boot{Device: power.Disk, EFI: true}
-			require.NoError(t, power.SetBoot(t.Context(), n.Power(), rig.BMCOfNode(n.Cluster, n.Name), fromDisk))
-			rig.TurnOn(t, n.Cluster, n.Name)
-			time.Sleep(rig.Month)
-			n.WriteFileNow("newest")
-			n.CrashNode()
-			require.Error(t, n.ContinueJob(n.Jobs(), id), name)
-			require.Equal(t, "newest", n.ReadFile(), name)
+	}
+
+	for name, stop := range tests {
+		t.Run(name, func(t *testing.T) {
+			rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
+				id := stop(n)
+
+				fromDisk := power.Boot{Device: power.Disk, EFI: true}
+				require.NoError(t, power.SetBoot(t.Context(), n.Power(), rig.BMCOfNode(n.Cluster, n.Name), fromDisk))
+				rig.TurnOn(t, n.Cluster, n.Name)
+				time.Sleep(rig.Month)
+				n.WriteFileNow("newest")
+				n.CrashNode()
+
+				err := n.ContinueJob(n.Jobs(), id)
+
+				require.Error(t, err)
+				require.Equal(t, "newest", n.ReadFile())
+			})
 		})
 	}
 }
 
-// Nobody has given any consent.
+// No consent was given for the installation that an operator made after planning.
 func TestPermitIsNotGrantedAfterABootSincePlanning(t *testing.T) {
 	t.Run("continued job", func(t *testing.T) {
 		rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
@@ -468,24 +533,32 @@ func TestPermitIsNotGrantedAfterABootSincePlanning(t *testing.T) {
 			_, id := n.FailJobAt("power-on", ncn.Spec{Op: ncn.OpRebuild})
 			require.NoError(t, n.Jobs().Continue(t.Context(), id))
 			n.ExecuteAndKillAfter("backup", id)
+
 			rig.InstallByHand(t, n.Cluster, n.Name)
-			n.ServeForAMonth()
+			n.ServeForAMonth() // writes "newest"
 			n.CrashNode()
-			require.Error(t, n.Jobs().Execute(t.Context(), id))
+
+			err := n.Jobs().Execute(t.Context(), id)
+
+			require.Error(t, err)
 			require.Equal(t, "newest", n.ReadFile())
 		})
 	})
+
 	t.Run("reboot after wipe", func(t *testing.T) {
 		rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
 			n.MustRunOps(ncn.Drain, ncn.Wipe)
 			n.CrashNode()
 			plan, err := rig.PlanHost(t.Context(), n.Site.Host(n.Name), ncn.OpReboot, ncn.Worker)
 			require.NoError(t, err)
+
 			rig.InstallByHand(t, n.Cluster, n.Name)
-			rig.ArmByHand(t, n.Cluster, n.Name) // as it was: nobody has disarmed it
-			n.ServeForAMonth()
+			rig.ArmByHand(t, n.Cluster, n.Name) // as the wipe left it
+			n.ServeForAMonth()                  // writes "newest"
 			n.CrashNode()
+
 			err = rig.RunPlan(t.Context(), n.Site, plan)
+
 			require.Equal(t, "newest", n.ReadFile(), "run: %v", err)
 		})
 	})
@@ -496,8 +569,11 @@ func TestResumedRebootDoesNotBootAStorageNodeThatWasOffForLong(t *testing.T) {
 		id := n.KillJobAfter("power-off", ncn.Spec{Op: ncn.OpReboot, Hosts: []string{n.Name}})
 		time.Sleep(24 * time.Hour)
 		removeSystemDisks(n)
-		require.ErrorIs(t, n.Jobs().Execute(t.Context(), id), ncn.ErrBootRisksOSDs)
-		require.Equal(t, 1, n.Machine.Generation())
+
+		err := n.Jobs().Execute(t.Context(), id)
+
+		require.ErrorIs(t, err, ncn.ErrBootRisksOSDs)
+		require.Equal(t, rig.NeverReinstalled, n.Machine.Generation())
 	})
 }
 
@@ -506,11 +582,13 @@ func TestResumedRunChangesNoNodeThatItCannotAsk(t *testing.T) {
 		rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
 			id := n.KillJobAfter("bmc-check", rig.RebuildSpec(n.Name))
 			rig.InstallByHand(t, n.Cluster, n.Name)
-			n.ServeForAMonth()
+			n.ServeForAMonth() // writes "newest"
 			n.Fail(fakes.Exec.On(n.Name).Times(1), lifecycle.Unavailable)
+
 			requireNoWritesBy(n, func() { require.Error(t, n.Jobs().Execute(t.Context(), id)) })
 		})
 	})
+
 	for _, step := range []string{"power-on", "boot-script", "boot"} {
 		for _, kind := range []lifecycle.Kind{lifecycle.Unavailable, lifecycle.Unauthenticated} {
 			t.Run(fmt.Sprint("rebuilt by another controller/", step, "/", kind), func(t *testing.T) {
@@ -518,8 +596,9 @@ func TestResumedRunChangesNoNodeThatItCannotAsk(t *testing.T) {
 					id := n.KillJobAfter(step, rig.RebuildSpec(n.Name))
 					time.Sleep(time.Hour)
 					require.NoError(t, n.WithOtherJournal().RunOp(ncn.Rebuild, ncn.Unreachable()))
-					n.ServeForAMonth()
+					n.ServeForAMonth() // writes "newest"
 					n.Fail(fakes.Exec.On(n.Name).Times(3), kind)
+
 					requireNoWritesBy(n, func() { require.Error(t, n.Jobs().Execute(t.Context(), id)) })
 
 					// The newer permit stops the run before it contacts the node, so the fault is
@@ -531,29 +610,32 @@ func TestResumedRunChangesNoNodeThatItCannotAsk(t *testing.T) {
 	}
 }
 
-// The owner is not replaced: its process is stopped, or an action of the phase Off takes long.
+// The run keeps its owner, but stalls: the process is suspended, or an action takes a long time
+// while the node is off.
 func TestStalledRunDoesNotEraseALaterInstallation(t *testing.T) {
-	t.Run("worker", func(t *testing.T) {
-		rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
-			n.WriteFileNow("old")
-			id := n.Submit(rig.RebuildSpec(n.Name))
-			ended, reached, goOn := make(chan error, 1), make(chan struct{}), make(chan struct{})
-			go func() {
-				ended <- n.Jobs().With(lifecycle.WithObserver(func(e lifecycle.Event) {
-					if e.Type == lifecycle.EventResult && e.Step == "remove" {
-						close(reached)
-						<-goOn
-					}
-				})).Execute(t.Context(), id)
-			}()
-			<-reached
-			rig.InstallByHand(t, n.Cluster, n.Name)
-			rig.ArmByHand(t, n.Cluster, n.Name) // as the run has left it
-			n.WriteFileNow("newest")
-			n.CrashNode()
-			close(goOn)
-			err := <-ended
-			require.Equal(t, "newest", n.ReadFile(), "job: %v", err)
-		})
+	rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
+		n.WriteFileNow("old")
+		id := n.Submit(rig.RebuildSpec(n.Name))
+		ended := make(chan error, 1)
+		reached, proceed := make(chan struct{}), make(chan struct{})
+		go func() {
+			ended <- n.Jobs().With(lifecycle.WithObserver(func(e lifecycle.Event) {
+				if e.Type == lifecycle.EventResult && e.Step == "remove" {
+					close(reached)
+					<-proceed
+				}
+			})).Execute(t.Context(), id)
+		}()
+		<-reached
+
+		rig.InstallByHand(t, n.Cluster, n.Name)
+		rig.ArmByHand(t, n.Cluster, n.Name) // as the run has left it
+		n.WriteFileNow("newest")
+		n.CrashNode()
+
+		close(proceed)
+		err := <-ended
+
+		require.Equal(t, "newest", n.ReadFile(), "job: %v", err)
 	})
 }

@@ -24,27 +24,31 @@ func rollbackOf(hosts ...string) ncn.Spec {
 	return ncn.Spec{Op: ncn.OpRollback, Hosts: hosts, Role: ncn.AnyRole}
 }
 
-// withDebian12 runs a test on a cluster whose worker1 and worker2 can be rolled back to debian/12.
-func withDebian12(t *testing.T, test func(*testing.T, *rig.Fixture)) {
-	rig.Run(t, fakes.Layout{Kubeadm: true, Masters: 3, Workers: 4}, func(t *testing.T, f *rig.Fixture) {
-		f.Site.PollInterval = time.Minute
-		require.NoError(t, f.Run(ncn.OpRebuild, "worker1", "worker2"))
-		test(t, f)
-	})
+// fourWorkers is the layout of the kubeadm clusters in this file.
+var fourWorkers = fakes.Layout{Kubeadm: true, Masters: 3, Workers: 4}
+
+// installDebian12 rebuilds worker1 and worker2, so that they have a known image to roll back to.
+func installDebian12(t *testing.T, f *rig.Fixture) {
+	f.Site.PollInterval = time.Minute
+	require.NoError(t, f.Run(ncn.OpRebuild, "worker1", "worker2"))
 }
 
 // startUpgrade runs the job "upgrade" in another process, with debian/13 for three workers and a
 // soak of 6 hours after worker1. It returns when the host begins the step.
 func startUpgrade(t *testing.T, f *rig.Fixture, host, step string) {
 	spec := upgradeOf(debian("13"), "worker1", "worker2", "worker3")
-	spec.Policy.Canary, spec.Policy.Waves.Soak = 1, lifecycle.Duration(6*time.Hour)
-	site, reached, ended := *f.Site, make(chan struct{}), make(chan struct{})
+	spec.Policy.Canary = 1
+	spec.Policy.Waves.Soak = lifecycle.Duration(6 * time.Hour)
+
+	reached, ended := make(chan struct{}), make(chan struct{})
+	site := *f.Site
 	site.Journal = f.Journal().Process("server")
 	site.Observer = func(e lifecycle.Event) {
 		if e.Type == lifecycle.EventStep && e.Node == host && e.Step == step {
 			close(reached)
 		}
 	}
+
 	go func() {
 		defer close(ended)
 		_ = rig.NewJobService(&site).Run(t.Context(), spec, job.WithID("upgrade")) // ends with the test
@@ -53,6 +57,7 @@ func startUpgrade(t *testing.T, f *rig.Fixture, host, step string) {
 	<-reached
 }
 
+// startSoak starts the job "upgrade", and returns while its canary, worker1, is soaking.
 func startSoak(t *testing.T, f *rig.Fixture) {
 	startUpgrade(t, f, "worker1", "uncordon")
 	time.Sleep(10 * time.Minute)
@@ -65,37 +70,39 @@ func isPaused(t *testing.T, f *rig.Fixture, id string) bool {
 }
 
 func TestRollbackOfTheCanaryPausesItsUpgrade(t *testing.T) {
-	for name, hosts := range map[string][]string{
+	tests := map[string][]string{
 		"the canary": {"worker1"},
 		// The upgrade still claims the other two.
 		"all nodes of the upgrade": {"worker1", "worker2", "worker3"},
-	} {
-		t.Run(name, func(t *testing.T) {
-			withDebian12(t, func(t *testing.T, f *rig.Fixture) {
-				startSoak(t, f)
-				var announced []string
-				f.Site.Observer = func(e lifecycle.Event) {
-					if e.Type == lifecycle.EventPause {
-						announced = append(announced, e.Job)
-					}
+	}
+
+	for name, hosts := range tests {
+		rig.Subtest(t, name, fourWorkers, func(t *testing.T, f *rig.Fixture) {
+			installDebian12(t, f)
+			startSoak(t, f)
+			var announced []string
+			f.Site.Observer = func(e lifecycle.Event) {
+				if e.Type == lifecycle.EventPause {
+					announced = append(announced, e.Job)
 				}
+			}
 
-				require.NoError(t, f.Jobs().Run(t.Context(), rollbackOf(hosts...), job.WithID("rollback")))
-				time.Sleep(8 * time.Hour)
+			require.NoError(t, f.Jobs().Run(t.Context(), rollbackOf(hosts...), job.WithID("rollback")))
+			time.Sleep(8 * time.Hour)
 
-				require.Equal(t, []string{"upgrade"}, announced)
-				require.Equal(t, 4, f.Machine("worker1").Generation(), "rebuilt, upgraded and rolled back")
-				require.Equal(t, 2, f.Machine("worker2").Generation(), "only rebuilt")
-				require.Equal(t, 1, f.Machine("worker3").Generation())
-				rollback, err := f.Jobs().Get(t.Context(), "rollback", job.WithSteps)
-				require.NoError(t, err)
-				require.Contains(t, rollback.Pauses, "upgrade")
-				require.Len(t, rollback.Advice, 2)
-				cancel, resume := rollback.Advice[0], rollback.Advice[1]
-				require.Equal(t, job.Advice{Remedy: job.RemedyCancel, Job: "upgrade", Reason: cancel.Reason}, cancel)
-				require.Equal(t, job.RemedyContinue, resume.Remedy)
-				require.True(t, resume.Alternative, "continuing would install the rejected image")
-			})
+			require.Equal(t, []string{"upgrade"}, announced)
+			require.Equal(t, 4, f.Machine("worker1").Generation(), "rebuilt, upgraded and rolled back")
+			require.Equal(t, rig.ReinstalledOnce, f.Machine("worker2").Generation(), "only rebuilt")
+			require.Equal(t, rig.NeverReinstalled, f.Machine("worker3").Generation())
+
+			rollback, err := f.Jobs().Get(t.Context(), "rollback", job.WithSteps)
+			require.NoError(t, err)
+			require.Contains(t, rollback.Pauses, "upgrade")
+			require.Len(t, rollback.Advice, 2)
+			cancel, resume := rollback.Advice[0], rollback.Advice[1]
+			require.Equal(t, job.Advice{Remedy: job.RemedyCancel, Job: "upgrade", Reason: cancel.Reason}, cancel)
+			require.Equal(t, job.RemedyContinue, resume.Remedy)
+			require.True(t, resume.Alternative, "continuing would install the rejected image")
 		})
 	}
 }
@@ -107,29 +114,31 @@ func TestRollbackPausesOnlyTheJobsThatInstallTheRejectedImage(t *testing.T) {
 	scheduled.Policy.NotBefore = time.Date(2000, 2, 1, 0, 0, 0, 0, time.UTC) // the fake clock starts in January
 	rebuild := upgradeOf(debian("13"), "worker3")
 	rebuild.Op = ncn.OpRebuild
-	for name, tt := range map[string]struct {
+
+	tests := map[string]struct {
 		other    ncn.Spec
 		isPaused bool
 	}{
-		"an upgrade that no process runs": {upgradeOf(debian("13"), "worker3"), true},
-		"a scheduled upgrade":             {scheduled, true},
-		"a rebuild with the image":        {rebuild, true},
-		"an upgrade with it for workers":  {withWorkerImage, true},
-		"an upgrade to the fixed image":   {upgradeOf(debian("14"), "worker3"), false},
-		"an upgrade to the earlier image": {upgradeOf(debian("12"), "worker3"), false},
-		"a reboot":                        {ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"worker3"}}, false},
-	} {
-		t.Run(name, func(t *testing.T) {
-			withDebian12(t, func(t *testing.T, f *rig.Fixture) {
-				require.NoError(t, f.Jobs().Run(t.Context(), upgradeOf(debian("13"), "worker1")))
-				other, err := f.Jobs().Submit(t.Context(), tt.other)
-				require.NoError(t, err)
+		"an upgrade that no process runs": {other: upgradeOf(debian("13"), "worker3"), isPaused: true},
+		"a scheduled upgrade":             {other: scheduled, isPaused: true},
+		"a rebuild with the image":        {other: rebuild, isPaused: true},
+		"an upgrade with it for workers":  {other: withWorkerImage, isPaused: true},
+		"an upgrade to the fixed image":   {other: upgradeOf(debian("14"), "worker3")},
+		"an upgrade to the earlier image": {other: upgradeOf(debian("12"), "worker3")},
+		"a reboot":                        {other: ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"worker3"}}},
+	}
 
-				_, err = f.Jobs().Submit(t.Context(), rollbackOf("worker1"))
+	for name, tt := range tests {
+		rig.Subtest(t, name, fourWorkers, func(t *testing.T, f *rig.Fixture) {
+			installDebian12(t, f)
+			require.NoError(t, f.Jobs().Run(t.Context(), upgradeOf(debian("13"), "worker1")))
+			other, err := f.Jobs().Submit(t.Context(), tt.other)
+			require.NoError(t, err)
 
-				require.NoError(t, err)
-				require.Equal(t, tt.isPaused, isPaused(t, f, other), "although the rollback has not started")
-			})
+			_, err = f.Jobs().Submit(t.Context(), rollbackOf("worker1"))
+
+			require.NoError(t, err)
+			require.Equal(t, tt.isPaused, isPaused(t, f, other), "although the rollback has not started")
 		})
 	}
 }
@@ -138,7 +147,8 @@ func TestRollbackPausesAJobThatTakesTheImageFromTheBootParameters(t *testing.T) 
 	rig.Run(t, rig.SmallestCSM(), func(t *testing.T, f *rig.Fixture) {
 		require.NoError(t, f.Run(ncn.OpSetBootParameters, "ncn-w001", "ncn-w002"))
 		rebuild := f.NewSpec(ncn.OpRebuild, "ncn-w001", "ncn-w002")
-		rebuild.Policy.Canary, rebuild.Policy.Waves.Soak = 1, lifecycle.Duration(6*time.Hour)
+		rebuild.Policy.Canary = 1
+		rebuild.Policy.Waves.Soak = lifecycle.Duration(6 * time.Hour)
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Hour)
 		defer cancel()
 		require.Error(t, f.Jobs().Run(ctx, rebuild, job.WithID("rebuild")), "interrupted during its soak")
@@ -151,7 +161,8 @@ func TestRollbackPausesAJobThatTakesTheImageFromTheBootParameters(t *testing.T) 
 }
 
 func TestRollbackLeavesAnUpgradeThatIsCanceling(t *testing.T) {
-	withDebian12(t, func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, fourWorkers, func(t *testing.T, f *rig.Fixture) {
+		installDebian12(t, f)
 		require.NoError(t, f.Jobs().Run(t.Context(), upgradeOf(debian("13"), "worker1")))
 		other, err := f.Jobs().Submit(t.Context(), upgradeOf(debian("13"), "worker3"))
 		require.NoError(t, err)
@@ -165,7 +176,8 @@ func TestRollbackLeavesAnUpgradeThatIsCanceling(t *testing.T) {
 }
 
 func TestPreviewAndInvalidRollbackPauseNothing(t *testing.T) {
-	withDebian12(t, func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, fourWorkers, func(t *testing.T, f *rig.Fixture) {
+		installDebian12(t, f)
 		startSoak(t, f)
 
 		preview, err := f.Jobs().Preview(t.Context(), rollbackOf("worker1"))
@@ -179,44 +191,48 @@ func TestPreviewAndInvalidRollbackPauseNothing(t *testing.T) {
 }
 
 func TestRollbackWhileTheUpgradeInstallsAnotherNode(t *testing.T) {
-	for name, tt := range map[string]struct {
+	tests := map[string]struct {
 		hosts []string
 		want  error
 	}{
-		"of the canary":    {[]string{"worker1"}, nil},
-		"of that node too": {[]string{"worker1", "worker2"}, lifecycle.Conflict},
-	} {
-		t.Run(name, func(t *testing.T) {
-			withDebian12(t, func(t *testing.T, f *rig.Fixture) {
-				startUpgrade(t, f, "worker2", "restore")
+		"of the canary":    {hosts: []string{"worker1"}},
+		"of that node too": {hosts: []string{"worker1", "worker2"}, want: lifecycle.Conflict},
+	}
 
-				err := f.Jobs().Run(t.Context(), rollbackOf(tt.hosts...))
-				time.Sleep(8 * time.Hour)
+	for name, tt := range tests {
+		rig.Subtest(t, name, fourWorkers, func(t *testing.T, f *rig.Fixture) {
+			installDebian12(t, f)
+			startUpgrade(t, f, "worker2", "restore")
 
-				require.ErrorIs(t, err, tt.want)
-				require.False(t, f.IsCordoned("worker2"), "the upgrade finishes the node that it has begun")
-				require.Equal(t, 1, f.Machine("worker3").Generation())
-				if err != nil {
-					require.ErrorContains(t, err, "job upgrade is paused")
-					require.NoError(t, f.Jobs().Run(t.Context(), rollbackOf(tt.hosts...)), "no cancel is needed")
-				}
-			})
+			err := f.Jobs().Run(t.Context(), rollbackOf(tt.hosts...))
+			time.Sleep(8 * time.Hour)
+
+			require.ErrorIs(t, err, tt.want)
+			require.False(t, f.IsCordoned("worker2"), "the upgrade finishes the node that it has begun")
+			require.Equal(t, rig.NeverReinstalled, f.Machine("worker3").Generation())
+			if err != nil {
+				require.ErrorContains(t, err, "job upgrade is paused")
+				require.NoError(t, f.Jobs().Run(t.Context(), rollbackOf(tt.hosts...)), "no cancel is needed")
+			}
 		})
 	}
 }
 
 func TestRefusedRollbackNamesTheUpgradeAndPausesItAgainOnARetry(t *testing.T) {
-	withDebian12(t, func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, fourWorkers, func(t *testing.T, f *rig.Fixture) {
+		installDebian12(t, f)
 		startSoak(t, f)
 		f.Machine("worker1").Crash()
 		rollback := func() error {
 			return ncn.Rollback(t.Context(), f.Site.Host("worker1"), ncn.Worker, ncn.WithID("rollback"))
 		}
 
-		for name, retry := range map[string]func() error{
+		retries := map[string]func() error{
 			"repeated":  rollback,
 			"continued": func() error { return f.Jobs().Continue(t.Context(), "rollback") },
-		} {
+		}
+
+		for name, retry := range retries {
 			err := rollback()
 			require.ErrorAs(t, err, new(*ncn.ConsentError))
 			require.ErrorContains(t, err, "job upgrade is paused")
@@ -230,7 +246,8 @@ func TestRefusedRollbackNamesTheUpgradeAndPausesItAgainOnARetry(t *testing.T) {
 }
 
 func TestResumedRollbackKeepsTheOperatorsDecisionToContinue(t *testing.T) {
-	withDebian12(t, func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, fourWorkers, func(t *testing.T, f *rig.Fixture) {
+		installDebian12(t, f)
 		startSoak(t, f)
 		ctx, interrupt := context.WithCancel(t.Context())
 		defer interrupt()
@@ -246,7 +263,8 @@ func TestResumedRollbackKeepsTheOperatorsDecisionToContinue(t *testing.T) {
 }
 
 func TestRollbackKeepsTheReasonOfAnEarlierPause(t *testing.T) {
-	withDebian12(t, func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, fourWorkers, func(t *testing.T, f *rig.Fixture) {
+		installDebian12(t, f)
 		startSoak(t, f)
 		require.NoError(t, f.Jobs().Pause(t.Context(), "upgrade", "change freeze"))
 
