@@ -16,13 +16,17 @@ import (
 
 func TestDisksOfACanceledRebuildAreNotErasedLater(t *testing.T) {
 	for _, step := range []string{"backup", "arm", "install-request"} {
-		rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
-			n.CancelAfter(step)
-			require.Error(t, n.Rebuild(ncn.EraseDisks(rig.WWNOf(n.System), rig.WWNOf(n.Data)), rig.AcceptData()))
-			n.Die()
-			rig.RequireConsentError(t, n.RebuildDeadNode(), "disks")
-			require.NoError(t, n.RebuildDeadNode(ncn.EraseDisks(rig.WWNOf(n.System))), step)
-			n.RequireInService(2)
+		t.Run("canceled after "+step, func(t *testing.T) {
+			rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+				n.CancelAfter(step)
+				require.Error(t, n.Rebuild(ncn.EraseDisks(rig.WWNOf(n.System), rig.WWNOf(n.Data)), rig.AcceptData()))
+				n.Die()
+
+				rig.RequireConsentError(t, n.RebuildDeadNode(), "disks")
+
+				require.NoError(t, n.RebuildDeadNode(ncn.EraseDisks(rig.WWNOf(n.System))))
+				n.RequireInService(rig.ReinstalledOnce)
+			})
 		})
 	}
 }
@@ -32,6 +36,7 @@ func TestDataDiskOfADeadNodeNeedsConsent(t *testing.T) {
 		require.NoError(t, ncn.Backup(t.Context(), n.Host()))
 		n.Die()
 		both := ncn.EraseDisks(rig.WWNOf(n.System), rig.WWNOf(n.Data))
+
 		require.ErrorIs(t, n.RebuildDeadNode(both), lifecycle.Precondition)
 		n.RequireDataDiskKept()
 
@@ -46,43 +51,55 @@ func TestDeadNodeWithoutABMCMustHaveItsBoard(t *testing.T) {
 		n.Die()
 		n.Machine.ReplaceBoard()
 		disks := ncn.EraseDisks(rig.WWNOf(n.System))
+
 		err := n.RebuildDeadNode(disks)
+
 		require.ErrorIs(t, err, lifecycle.Incomplete)
 		require.ErrorContains(t, err, "(loss ID: board)", "the only way to continue")
-		require.Equal(t, 1, n.Machine.Generation())
+		require.Equal(t, rig.NeverReinstalled, n.Machine.Generation())
 
 		time.Sleep(time.Hour)
 		n.Die()
 		require.NoError(t, n.RebuildDeadNode(disks, ncn.Accept("board", "replaced today")))
-		n.RequireInService(2)
+		n.RequireInService(rig.ReinstalledOnce)
 	})
 }
 
+// The order of the disks' IDs must not matter.
 func TestNewSystemGoesToTheDiskOfTheOldOne(t *testing.T) {
-	for _, wwn := range []string{"0x0000000000000001", "0xffff000000000001"} {
-		rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
-			n.Machine.ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
-				disks[1].WWN = wwn
-				return disks
+	for name, wwn := range map[string]string{"lowest": "0x0000000000000001", "highest": "0xffff000000000001"} {
+		t.Run("the data disk has the "+name+" WWN", func(t *testing.T) {
+			rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+				n.Machine.ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
+					disks[1].WWN = wwn
+					return disks
+				})
+
+				err := n.Rebuild(ncn.EraseDisks("wwn-"+wwn, rig.WWNOf(n.System)), rig.AcceptData())
+
+				require.NoError(t, err)
+				require.NotNil(t, n.Machine.BlockDevice("/dev/sda1"))
 			})
-			require.NoError(t, n.Rebuild(ncn.EraseDisks("wwn-"+wwn, rig.WWNOf(n.System)), rig.AcceptData()))
-			require.NotNil(t, n.Machine.BlockDevice("/dev/sda1"))
 		})
 	}
 }
 
 func TestStateOfTheOldSystemIsNotMountedAgain(t *testing.T) {
 	for at, isRefused := range map[string]bool{"/var/lib/containerd": false, "/var": true} {
-		rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
-			n.ChangeDataPartition(func(d *blockdev.Device) { d.Mount = at })
-			if isRefused {
-				require.ErrorIs(t, n.Rebuild(), lifecycle.Precondition)
-				require.NoError(t, n.Rebuild(ncn.Accept("mount:/var", "nothing of value")))
-			} else {
-				require.NoError(t, n.Rebuild())
-			}
-			require.False(t, n.IsMounted(at))
-			n.RequireDataDiskKept()
+		t.Run("mounted at "+at, func(t *testing.T) {
+			rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+				n.ChangeDataPartition(func(d *blockdev.Device) { d.Mount = at })
+
+				if isRefused {
+					require.ErrorIs(t, n.Rebuild(), lifecycle.Precondition)
+					require.NoError(t, n.Rebuild(ncn.Accept("mount:/var", "nothing of value")))
+				} else {
+					require.NoError(t, n.Rebuild())
+				}
+
+				require.False(t, n.IsMounted(at))
+				n.RequireDataDiskKept()
+			})
 		})
 	}
 }
@@ -90,8 +107,9 @@ func TestStateOfTheOldSystemIsNotMountedAgain(t *testing.T) {
 func TestConsentSkipsOnlyTheMountsThatFail(t *testing.T) {
 	consent := ncn.Accept("mount:/srv/data", "one disk has died")
 	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		// The consent does not drop a mount that works.
 		require.NoError(t, n.Rebuild(consent))
-		n.RequireInService(2)
+		n.RequireInService(rig.ReinstalledOnce)
 
 		n.AfterStep("install", func(lifecycle.Event) {
 			n.ChangeDataPartition(func(d *blockdev.Device) { d.UUID = "damaged" })
@@ -107,7 +125,10 @@ func TestFilesOfAKeptDiskAreNotRestoredBeneathItsMount(t *testing.T) {
 		require.NoError(t, n.Machine.PutFile("/srv/notes", fakes.File{Mode: 0o600, Data: []byte("notes")}))
 		var restored []string
 		n.AfterStep("restore", func(lifecycle.Event) { restored = n.Machine.ListPathsUnder("/srv") })
-		require.NoError(t, n.Rebuild(ncn.Spec{Paths: []string{"srv"}}))
+
+		err := n.Rebuild(ncn.Spec{Paths: []string{"srv"}})
+
+		require.NoError(t, err)
 		require.NotContains(t, restored, "/srv/data/table")
 		require.Contains(t, restored, "/srv/notes")
 		require.Equal(t, "rows", rig.ReadTable(n.Machine, "/srv/data"))
@@ -116,9 +137,13 @@ func TestFilesOfAKeptDiskAreNotRestoredBeneathItsMount(t *testing.T) {
 
 func TestBackupThatWouldBreakTheNewSystemIsRefused(t *testing.T) {
 	for _, path := range []string{"etc", "var/lib"} {
-		rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
-			require.ErrorIs(t, n.Rebuild(ncn.Spec{Paths: []string{path}}), lifecycle.Precondition)
-			require.Empty(t, n.Cluster.Calls())
+		t.Run(path, func(t *testing.T) {
+			rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+				err := n.Rebuild(ncn.Spec{Paths: []string{path}})
+
+				require.ErrorIs(t, err, lifecycle.Precondition)
+				require.Empty(t, n.Cluster.Calls())
+			})
 		})
 	}
 }
@@ -128,6 +153,7 @@ func TestOldSystemKeepsItsNodeUntilTheInstallerIsAdmitted(t *testing.T) {
 		steps := n.PlanSteps()
 		require.Less(t, slices.Index(steps, "admit"), slices.Index(steps, "remove"))
 
+		// A node that joins by itself could do so at any time after the admission.
 		n.Site.Platform.Actions = []ncn.Action{ncn.JoinsByItself()}
 		steps = n.PlanSteps()
 		require.Less(t, slices.Index(steps, "remove"), slices.Index(steps, "admit"))
@@ -140,7 +166,10 @@ func TestArmedNodeThatRebootsByItselfIsNotInstalled(t *testing.T) {
 			n.Machine.Reboot()
 			time.Sleep(10 * time.Minute)
 		})
-		require.ErrorIs(t, n.Rebuild(), lifecycle.Incomplete)
+
+		err := n.Rebuild()
+
+		require.ErrorIs(t, err, lifecycle.Incomplete)
 		n.RequireOldSystem()
 	})
 }

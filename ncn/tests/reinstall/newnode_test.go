@@ -15,26 +15,29 @@ import (
 
 // A kubelet admits its static pods only once, against the Node that it finds at startup.
 func TestNewNodeHasRoomForStaticPods(t *testing.T) {
-	for _, isDeleted := range []bool{false, true} {
-		rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
-			k := n.Cluster.Kubernetes()
-			standard := map[string]string{
-				"cpu": "8", "memory": "16Gi", "ephemeral-storage": "90Gi", "pods": "110", "hugepages-2Mi": "1Gi",
-			}
-			k.ChangeNode(n.Node, func(node *kube.Node) {
-				node.Capacity = maps.Clone(standard)
-				node.Capacity["nvidia.com/gpu"] = "4"
-			})
-			spec := n.Spec()
-			if isDeleted { // only the backup still has the capacity
-				spec = n.PrepareDeadNode()
-				k.RemoveNode(n.Node)
-			}
+	for name, isDeleted := range map[string]bool{"the old Node exists": false, "the old Node was deleted": true} {
+		t.Run(name, func(t *testing.T) {
+			rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+				kubernetes := n.Cluster.Kubernetes()
+				standard := map[string]string{
+					"cpu": "8", "memory": "16Gi", "ephemeral-storage": "90Gi", "pods": "110", "hugepages-2Mi": "1Gi",
+				}
+				kubernetes.ChangeNode(n.Node, func(node *kube.Node) {
+					node.Capacity = maps.Clone(standard)
+					node.Capacity["nvidia.com/gpu"] = "4"
+				})
+				spec := n.Spec()
+				if isDeleted { // only the backup still has the capacity
+					spec = n.PrepareDeadNode()
+					kubernetes.RemoveNode(n.Node)
+				}
 
-			var created kube.Node
-			n.AfterStep("remove", func(lifecycle.Event) { created, _ = k.Node(n.Node) })
-			require.NoError(t, n.RunAsJob(spec))
-			require.Equal(t, standard, created.Capacity, "deleted: %v", isDeleted)
+				var created kube.Node
+				n.AfterStep("remove", func(lifecycle.Event) { created, _ = kubernetes.Node(n.Node) })
+				require.NoError(t, n.RunAsJob(spec))
+
+				require.Equal(t, standard, created.Capacity, "extended resources are not copied")
+			})
 		})
 	}
 }
@@ -47,17 +50,19 @@ func TestRebuildKeepsTheNetworkSettingsOfAnAdministrator(t *testing.T) {
 		"projectcalico.org/ASNumber":                   "65011",
 		"flannel.alpha.coreos.com/public-ip-overwrite": "192.0.2.7",
 	}
+
 	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
-		k := n.Cluster.Kubernetes()
-		k.ChangeNode(n.Node, func(node *kube.Node) {
+		kubernetes := n.Cluster.Kubernetes()
+		kubernetes.ChangeNode(n.Node, func(node *kube.Node) {
 			maps.Copy(node.Annotations, settings)
 			node.Annotations[agentState] = "10.244.1.1"
 		})
 		var created kube.Node
-		n.AfterStep("remove", func(lifecycle.Event) { created, _ = k.Node(n.Node) })
+		n.AfterStep("remove", func(lifecycle.Event) { created, _ = kubernetes.Node(n.Node) })
+
 		require.NoError(t, n.Rebuild())
 
-		inService, _ := k.Node(n.Node)
+		inService, _ := kubernetes.Node(n.Node)
 		for _, node := range []kube.Node{created, inService} {
 			require.Subset(t, node.Annotations, settings)
 			require.NotContains(t, node.Annotations, agentState)
@@ -75,6 +80,7 @@ func TestNewNodeDoesNotInheritTheOldPassword(t *testing.T) {
 		}
 		setFinalizers("wrangler.cattle.io/node")
 		n.Site.PollInterval = time.Second
+
 		var goneAt, createdAt time.Time
 		n.Cluster.OnCall(nil, func(call fakes.Call) error {
 			switch {
@@ -86,7 +92,9 @@ func TestNewNodeDoesNotInheritTheOldPassword(t *testing.T) {
 			}
 			return nil
 		})
+
 		require.NoError(t, n.Rebuild())
-		require.GreaterOrEqual(t, createdAt.Sub(goneAt), 2*time.Second)
+
+		require.GreaterOrEqual(t, createdAt.Sub(goneAt), 2*time.Second, "the garbage collector gets time to run")
 	})
 }

@@ -18,9 +18,11 @@ func TestRebuildFollowsARefusedStepByStepFlow(t *testing.T) {
 		t.Run(node, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				cluster := fakes.NewCluster(t, fakes.Layout{Kubeadm: true, Masters: 3, Workers: 3})
-				ctx, host := t.Context(), cluster.Site().Host(node)
+				ctx := t.Context()
+				host := cluster.Site().Host(node)
 				require.NoError(t, ncn.Drain(ctx, host))
 
+				// A master is refused at PrepareEtcd, and a worker at Wipe.
 				err := ncn.PrepareEtcd(ctx, host)
 				if err == nil {
 					err = ncn.Wipe(ctx, host, ncn.AnyRole)
@@ -29,7 +31,7 @@ func TestRebuildFollowsARefusedStepByStepFlow(t *testing.T) {
 				require.ErrorContains(t, err, string(ncn.OpRebuild))
 
 				require.NoError(t, ncn.Rebuild(ctx, host, ncn.AnyRole))
-				require.Equal(t, 2, cluster.Machine(node).Generation())
+				require.Equal(t, rig.ReinstalledOnce, cluster.Machine(node).Generation())
 				require.False(t, rig.KubeNode(t, cluster.Kubernetes(), node).Unschedulable)
 			})
 		})
