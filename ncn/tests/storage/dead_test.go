@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -18,83 +17,75 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// runOnOneOfThree tests ncn-s002, which has a backup, in a cluster of three storage nodes.
-func runOnOneOfThree(t *testing.T, release fakes.Release, test func(*testing.T, *rig.NodeFixture)) {
-	synctest.Test(t, func(t *testing.T) {
-		cluster := fakes.NewCluster(t, fakes.Layout{Release: release, Masters: 3, Workers: 3, Storage: 3})
-		p := rig.NewNodeFixture(t, cluster, "ncn-s002")
-		p.WriteFile("mine")
-		p.MustRunOps(ncn.Backup)
-		test(t, p)
-	})
+// backUpStorageNode writes "mine" to a file on ncn-s002, backs the node up, and returns it.
+func backUpStorageNode(f *rig.Fixture) *rig.NodeFixture {
+	n := rig.NewNodeFixture(f.T, f.Cluster, "ncn-s002")
+	n.WriteFile("mine")
+	n.MustRunOps(ncn.Backup)
+	return n
 }
 
+// specWithoutOSDs rebuilds an unreachable storage node, and accepts the loss of its OSDs.
 func specWithoutOSDs(n *rig.NodeFixture) ncn.Spec {
-	node := []string{n.Name}
-	return ncn.Spec{
-		Op:      ncn.OpRebuild,
-		Role:    ncn.Storage,
-		Hosts:   node,
-		Consent: rig.ConsentToLosses(node[0], ncn.LossOSDs),
-	}.
-		WithConsent(
-			rig.ConsentToUnreachable(node[0]),
-		)
-}
-
-func rebuildWithoutOSDs(n *rig.NodeFixture) error {
-	return n.RunOp(ncn.Rebuild, ncn.Unreachable(), rig.DestroyOSDs())
+	spec := ncn.Spec{Op: ncn.OpRebuild, Role: ncn.Storage, Hosts: []string{n.Name}}
+	return spec.WithConsent(rig.ConsentToLosses(n.Name, ncn.LossOSDs)).WithConsent(rig.ConsentToUnreachable(n.Name))
 }
 
 func TestDeadStorageNodeWithNewDisksComesBackInAClusterOfThree(t *testing.T) {
 	for _, release := range []fakes.Release{fakes.CSM12, fakes.CSM16} {
 		for _, isOut := range []bool{false, true} { // Ceph marks OSDs out after ten minutes, if enough are left
-			t.Run(fmt.Sprint(release, "/out=", isOut), func(t *testing.T) {
-				runOnOneOfThree(t, release, func(t *testing.T, n *rig.NodeFixture) {
-					n.ReplaceDisks()
-					if isOut {
-						n.RunCeph("osd", "out", "2", "3")
-					}
-					details, err := rig.ReadPreviewDetails(t.Context(), n.Site, specWithoutOSDs(n))
-					require.NoError(t, err)
-					require.Empty(t, details.Nodes[0].Refused)
-					require.True(t, details.Nodes[0].ReducesRedundancy)
-					plans, err := rig.PlanSpec(t.Context(), n.Site, specWithoutOSDs(n))
-					require.NoError(t, err)
-					_, err = engine.DryRun(t.Context(), plans[0])
-					require.NoError(t, err)
+			rig.Subtest(t, fmt.Sprint(release, "/out=", isOut), rig.CSM(release), func(t *testing.T, f *rig.Fixture) {
+				n := backUpStorageNode(f)
+				n.ReplaceDisks()
+				if isOut {
+					n.RunCeph("osd", "out", "2", "3")
+				}
 
-					n.Site.Timeouts.Services = 10 * time.Minute // the backfill takes 40
-					require.NoError(t, rebuildWithoutOSDs(n))
-					n.RequireInService("mine")
-					require.Equal(t, "HEALTH_OK\n", cephHealth(n.Cluster))
-				})
+				details, err := rig.ReadPreviewDetails(t.Context(), n.Site, specWithoutOSDs(n))
+				require.NoError(t, err)
+				require.Empty(t, details.Nodes[0].Refused)
+				require.True(t, details.Nodes[0].ReducesRedundancy)
+
+				plans, err := rig.PlanSpec(t.Context(), n.Site, specWithoutOSDs(n))
+				require.NoError(t, err)
+				_, err = engine.DryRun(t.Context(), plans[0])
+				require.NoError(t, err)
+
+				n.Site.Timeouts.Services = 10 * time.Minute // the backfill takes 40 minutes
+				require.NoError(t, n.RunOp(ncn.Rebuild, ncn.Unreachable(), rig.DestroyOSDs()))
+
+				n.RequireInService("mine")
+				require.Equal(t, "HEALTH_OK\n", cephHealth(n.Cluster))
 			})
 		}
 	}
 }
 
 func TestRebuildOnBlankDisksAsksToGiveUpTheOSDs(t *testing.T) {
-	runOnOneOfThree(t, fakes.CSM16, func(t *testing.T, n *rig.NodeFixture) {
+	rig.Run(t, rig.CSM(fakes.CSM16), func(t *testing.T, f *rig.Fixture) {
+		n := backUpStorageNode(f)
 		n.ReplaceDisks()
 		before := rig.ListOSDs(n.Cluster)
+
 		require.ErrorContains(t, n.RunOp(ncn.Rebuild, ncn.Unreachable()), "loss ID: osds")
 		require.Equal(t, before, rig.ListOSDs(n.Cluster))
-		require.NoError(t, rebuildWithoutOSDs(n))
+
+		require.NoError(t, n.RunOp(ncn.Rebuild, ncn.Unreachable(), rig.DestroyOSDs()))
 		n.RequireInService("mine")
 	})
 }
 
 func TestOSDsThatRunAreNotGivenUpInAClusterOfThree(t *testing.T) {
-	runOnOneOfThree(t, fakes.CSM16, func(t *testing.T, n *rig.NodeFixture) {
+	rig.Run(t, rig.CSM(fakes.CSM16), func(t *testing.T, f *rig.Fixture) {
+		n := backUpStorageNode(f)
 		n.Machine.SetServiceEnabled("ceph.target", false)
-		require.ErrorIs(t, n.RequireRefused(ncn.Rebuild, ncn.Unreachable(), rig.DestroyOSDs()), lifecycle.Precondition,
-			"the node responds")
+		err := n.RequireRefused(ncn.Rebuild, ncn.Unreachable(), rig.DestroyOSDs())
+		require.ErrorIs(t, err, lifecycle.Precondition, "the node responds")
+
 		n.Machine.SetServiceEnabled("ceph.target", true)
-		n.Fail(fakes.Exec.On(n.Name).Times(1000), lifecycle.Unavailable)
-		require.ErrorIs(t, n.RequireRefused(ncn.Rebuild, ncn.Unreachable(), rig.DestroyOSDs(), ncn.WithID("new")),
-			lifecycle.Precondition,
-			"only sshd is dead")
+		n.Fail(fakes.Exec.On(n.Name).Times(rig.EveryCall), lifecycle.Unavailable)
+		err = n.RequireRefused(ncn.Rebuild, ncn.Unreachable(), rig.DestroyOSDs(), ncn.WithID("new"))
+		require.ErrorIs(t, err, lifecycle.Precondition, "only sshd is dead")
 	})
 }
 
@@ -114,101 +105,129 @@ func (r changedGroupsRunner) Run(ctx context.Context, n lifecycle.Node, c lifecy
 	return out, err
 }
 
-func changeGroups(n *rig.NodeFixture, from, to string, isActive func() bool) {
-	n.Site.Exec = changedGroupsRunner{n.Site.Exec, from, to, isActive}
-}
-
+// undersized is the state of a placement group that has lost one of its three copies.
 const undersized = "active+undersized+degraded"
 
 func TestLostOSDsAreKeptWhileCephMayNeedThem(t *testing.T) {
-	for name, change := range map[string][2]string{
-		"inactive":       {undersized, "undersized+degraded+peered"},
-		"stale":          {undersized, "stale+active+clean"},
-		"recovering":     {undersized, "active+recovery_wait+undersized+degraded"},
-		"inconsistent":   {undersized, undersized + "+inconsistent"},
-		"unfound":        {`"num_objects_unfound":0`, `"num_objects_unfound":1`},
-		"no count":       {"num_objects_unfound", "other"},
-		"one copy":       {`"acting":[0,4]`, `"acting":[0]`},
-		"one other node": {`"acting":[0,4]`, `"acting":[0,1]`},
-		"old report":     {`"acting":[0,4]`, `"acting":[0,2,4]`},
-		"new manager":    {`"pg_ready":true`, `"pg_ready":false`},
-		"no groups":      {`"pg_stats":`, `"other":`},
-		"no JSON":        {"{", ""},
-	} {
-		t.Run(name, func(t *testing.T) {
-			runOnOneOfThree(t, fakes.CSM16, func(t *testing.T, n *rig.NodeFixture) {
-				n.ReplaceDisks()
-				changeGroups(n, change[0], change[1], func() bool { return true })
-				_, err := rig.PlanSpec(t.Context(), n.Site, specWithoutOSDs(n))
-				require.Error(t, err)
-			})
+	reportChanges := map[string]struct{ from, to string }{
+		"inactive":       {from: undersized, to: "undersized+degraded+peered"},
+		"stale":          {from: undersized, to: "stale+active+clean"},
+		"recovering":     {from: undersized, to: "active+recovery_wait+undersized+degraded"},
+		"inconsistent":   {from: undersized, to: undersized + "+inconsistent"},
+		"unfound":        {from: `"num_objects_unfound":0`, to: `"num_objects_unfound":1`},
+		"no count":       {from: "num_objects_unfound", to: "other"},
+		"one copy":       {from: `"acting":[0,4]`, to: `"acting":[0]`},
+		"one other node": {from: `"acting":[0,4]`, to: `"acting":[0,1]`},
+		"old report":     {from: `"acting":[0,4]`, to: `"acting":[0,2,4]`},
+		"new manager":    {from: `"pg_ready":true`, to: `"pg_ready":false`},
+		"no groups":      {from: `"pg_stats":`, to: `"other":`},
+		"no JSON":        {from: "{"},
+	}
+
+	for name, change := range reportChanges {
+		rig.Subtest(t, name, rig.CSM(fakes.CSM16), func(t *testing.T, f *rig.Fixture) {
+			n := backUpStorageNode(f)
+			n.ReplaceDisks()
+			n.Site.Exec = changedGroupsRunner{
+				Runner: n.Site.Exec, from: change.from, to: change.to, isActive: func() bool { return true },
+			}
+
+			_, err := rig.PlanSpec(t.Context(), n.Site, specWithoutOSDs(n))
+
+			require.Error(t, err)
 		})
 	}
 }
 
 func TestLostOSDsAreCheckedAgainBeforeTheyAreDestroyed(t *testing.T) {
 	for _, after := range []string{"boot-device", "arm"} {
-		runOnOneOfThree(t, fakes.CSM16, func(t *testing.T, n *rig.NodeFixture) {
-			n.ReplaceDisks()
-			before := rig.ListOSDs(n.Cluster)
-			hasWritten := func(step string) bool {
-				return slices.ContainsFunc(n.Calls(), func(c fakes.Call) bool { return c.By.Step == step })
-			}
-			changeGroups(n, undersized, "down", func() bool { return hasWritten(after) })
-			require.ErrorIs(t, rebuildWithoutOSDs(n), lifecycle.Incomplete)
-			require.Equal(t, after == "arm", hasWritten("arm"))
-			require.False(t, hasWritten("power-on"))
-			require.False(t, rig.IsArmed(t, n.Cluster, n.Name))
-			require.Equal(t, before, rig.ListOSDs(n.Cluster))
+		t.Run("a placement group goes down after "+after, func(t *testing.T) {
+			rig.Run(t, rig.CSM(fakes.CSM16), func(t *testing.T, f *rig.Fixture) {
+				n := backUpStorageNode(f)
+				n.ReplaceDisks()
+				before := rig.ListOSDs(n.Cluster)
+				hasWritten := func(step string) bool {
+					return slices.ContainsFunc(n.Calls(), func(c fakes.Call) bool { return c.By.Step == step })
+				}
+				n.Site.Exec = changedGroupsRunner{
+					Runner:   n.Site.Exec,
+					from:     undersized,
+					to:       "down",
+					isActive: func() bool { return hasWritten(after) },
+				}
+
+				err := n.RunOp(ncn.Rebuild, ncn.Unreachable(), rig.DestroyOSDs())
+
+				require.ErrorIs(t, err, lifecycle.Incomplete)
+				require.Equal(t, after == "arm", hasWritten("arm"))
+				require.False(t, hasWritten("power-on"))
+				require.False(t, rig.IsArmed(t, n.Cluster, n.Name))
+				require.Equal(t, before, rig.ListOSDs(n.Cluster))
+			})
 		})
 	}
 }
 
 func TestFailedRebuildWithoutOSDsCanBeFinished(t *testing.T) {
 	for _, step := range []string{"power-on", "osds-purge", "restore", "ceph-return", "ceph-backfill"} {
-		t.Run(step, func(t *testing.T) {
-			runOnOneOfThree(t, fakes.CSM16, func(t *testing.T, n *rig.NodeFixture) {
-				n.ReplaceDisks()
-				require.NoError(t, n.ContinueJob(n.FailJobAt(step, specWithoutOSDs(n))))
-				n.RequireInService("mine")
-				require.Equal(t, 2, n.Machine.Generation())
-			})
+		rig.Subtest(t, step, rig.CSM(fakes.CSM16), func(t *testing.T, f *rig.Fixture) {
+			n := backUpStorageNode(f)
+			n.ReplaceDisks()
+			jobs, id := n.FailJobAt(step, specWithoutOSDs(n))
+
+			err := n.ContinueJob(jobs, id)
+
+			require.NoError(t, err)
+			n.RequireInService("mine")
+			require.Equal(t, rig.ReinstalledOnce, n.Machine.Generation())
 		})
 	}
+
 	for _, step := range []string{"osds-purge", "restore"} {
-		t.Run("new job after "+step, func(t *testing.T) {
-			runOnOneOfThree(t, fakes.CSM16, func(t *testing.T, n *rig.NodeFixture) {
-				n.ReplaceDisks()
-				n.FailJobAt(step, specWithoutOSDs(n))
-				require.NoError(t, n.RunOp(ncn.Rebuild, rig.DestroyOSDs()))
-				n.RequireInService("mine")
-			})
+		rig.Subtest(t, "new job after "+step, rig.CSM(fakes.CSM16), func(t *testing.T, f *rig.Fixture) {
+			n := backUpStorageNode(f)
+			n.ReplaceDisks()
+			n.FailJobAt(step, specWithoutOSDs(n))
+
+			err := n.RunOp(ncn.Rebuild, rig.DestroyOSDs())
+
+			require.NoError(t, err)
+			n.RequireInService("mine")
 		})
 	}
 }
 
-// Firmware that finds no system tries the network.
+// Firmware that finds no OS on disk boots from the network, where an old image may erase the OSDs.
 func TestUnreachableStorageNodeOfAnOldImageIsTurnedOnOnlyByForce(t *testing.T) {
-	runOnOneOfThree(t, fakes.CSM14, func(t *testing.T, n *rig.NodeFixture) {
+	rig.Subtest(t, "old image", rig.CSM(fakes.CSM14), func(t *testing.T, f *rig.Fixture) {
+		n := backUpStorageNode(f)
+
 		require.NoError(t, n.RunOp(ncn.PowerCycle), "the node responds")
 		require.NoError(t, n.RunOp(ncn.PowerOn), "the node is on already")
 		n.CrashNode()
-		for _, v := range []rig.Operation{ncn.PowerOn, ncn.Reboot, ncn.PowerCycle} {
-			require.ErrorIs(t, n.RequireRefused(v), ncn.ErrBootRisksOSDs)
+
+		for _, operation := range []rig.Operation{ncn.PowerOn, ncn.Reboot, ncn.PowerCycle} {
+			require.ErrorIs(t, n.RequireRefused(operation), ncn.ErrBootRisksOSDs)
 		}
 		require.ErrorIs(t, n.RequireRefused(ncn.PowerCycle, ncn.Force("it hangs")), ncn.ErrBootRisksOSDs)
 
 		force := ncn.Force("both system disks are present")
 		require.ErrorIs(t, ncn.PowerOn(t.Context(), n.Site.Host("ncn-w001"), force), lifecycle.Invalid)
+
 		require.NoError(t, n.RunOp(ncn.PowerOn, force))
 		time.Sleep(time.Hour)
 		require.NoError(t, n.RunOp(ncn.Unlock))
 		n.RequireInService("mine")
 	})
-	for _, v := range []rig.Operation{ncn.PowerOn, ncn.Reboot} {
-		runOnOneOfThree(t, fakes.CSM16, func(t *testing.T, n *rig.NodeFixture) {
+
+	for name, operation := range map[string]rig.Operation{"power on": ncn.PowerOn, "reboot": ncn.Reboot} {
+		rig.Subtest(t, "new image, "+name, rig.CSM(fakes.CSM16), func(t *testing.T, f *rig.Fixture) {
+			n := backUpStorageNode(f)
 			n.CrashNode()
-			require.NoError(t, n.RunOp(v))
+
+			err := n.RunOp(operation)
+
+			require.NoError(t, err)
 		})
 	}
 }
@@ -218,29 +237,38 @@ func TestSecondRebuildKeepsCephFilesThatSurvivedTheFirst(t *testing.T) {
 		n.CrashNode()
 		require.NoError(n.T, n.RunOp(ncn.Rebuild, ncn.Unreachable()))
 	}
-	for name, c := range map[string]struct {
+	tests := map[string]struct {
 		firstFailsAt string
-		goOn         func(*rig.NodeFixture)
+		finish       func(*rig.NodeFixture)
 	}{
-		"unreachable before the restore": {"restore", rebuildUnreachableNode},
-		"unreachable after the restore":  {"ceph-return", rebuildUnreachableNode},
-		"current files": {"restore", func(n *rig.NodeFixture) {
+		"unreachable before the restore": {firstFailsAt: "restore", finish: rebuildUnreachableNode},
+		"unreachable after the restore":  {firstFailsAt: "ceph-return", finish: rebuildUnreachableNode},
+		"current files": {firstFailsAt: "restore", finish: func(n *rig.NodeFixture) {
 			require.Equal(n.T, ncn.CurrentFiles, n.RequireBackupChoice(ncn.Rebuild)[0])
 			n.RequireBackupChoice(ncn.Wipe)
 			require.NoError(n.T, n.RunOp(ncn.Rebuild, ncn.FromBackup(ncn.CurrentFiles)))
 		}},
-		"restore first":     {"restore", func(n *rig.NodeFixture) { n.MustRunOps(ncn.Restore, ncn.Rebuild) }},
-		"after the restore": {"ceph-return", func(n *rig.NodeFixture) { n.MustRunOps(ncn.Rebuild) }},
-	} {
-		t.Run(name, func(t *testing.T) {
-			runOnOneOfThree(t, fakes.CSM16, func(t *testing.T, n *rig.NodeFixture) {
-				time.Sleep(time.Hour)
-				n.WriteFile("newer")
-				n.CrashNode()
-				n.FailJobAt(c.firstFailsAt, ncn.Spec{Op: ncn.OpRebuild, Consent: rig.ConsentToUnreachable(n.Name)})
-				c.goOn(n)
-				n.RequireInService("newer")
-			})
+		"restore first": {
+			firstFailsAt: "restore",
+			finish:       func(n *rig.NodeFixture) { n.MustRunOps(ncn.Restore, ncn.Rebuild) },
+		},
+		"after the restore": {
+			firstFailsAt: "ceph-return",
+			finish:       func(n *rig.NodeFixture) { n.MustRunOps(ncn.Rebuild) },
+		},
+	}
+
+	for name, tt := range tests {
+		rig.Subtest(t, name, rig.CSM(fakes.CSM16), func(t *testing.T, f *rig.Fixture) {
+			n := backUpStorageNode(f)
+			time.Sleep(time.Hour)
+			n.WriteFile("newer")
+			n.CrashNode()
+			n.FailJobAt(tt.firstFailsAt, ncn.Spec{Op: ncn.OpRebuild, Consent: rig.ConsentToUnreachable(n.Name)})
+
+			tt.finish(n)
+
+			n.RequireInService("newer")
 		})
 	}
 }

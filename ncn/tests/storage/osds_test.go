@@ -26,31 +26,35 @@ func newFourStorageCluster(t *testing.T) *fakes.Cluster {
 // A full rebuild moves the data of the OSDs away, destroys them, and has new ones at its end.
 func TestDestroyOSDs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newFourStorageCluster(t)
-		plan, err := rig.PlanHost(t.Context(), w.Site().Host("ncn-s001"), ncn.OpRebuild, ncn.Storage, rig.DestroyOSDs())
+		cluster := newFourStorageCluster(t)
+		host := cluster.Site().Host("ncn-s001")
+		plan, err := rig.PlanHost(t.Context(), host, ncn.OpRebuild, ncn.Storage, rig.DestroyOSDs())
 		require.NoError(t, err)
 		_, err = engine.DryRun(t.Context(), plan)
 		require.NoError(t, err)
-		w.OnCall(func(c fakes.Call) error {
-			if c.By.Step == "arm" && w.Machine("ncn-s001").IsUp() {
+
+		cluster.OnCall(func(c fakes.Call) error {
+			if c.By.Step == "arm" && cluster.Machine("ncn-s001").IsUp() {
 				t.Error("armed while the node was on")
 			}
 			return nil
 		}, nil)
-		require.NoError(t, ncn.Rebuild(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage, rig.DestroyOSDs()))
-		w.OnCall(nil, nil)
-		require.Equal(t, 2, w.Machine("ncn-s001").Generation())
-		require.False(t, rig.IsArmed(t, w, "ncn-s001"))
-		require.Equal(t, "HEALTH_OK\n", cephHealth(w))
-		osds, _, _ := w.RunCeph("osd", "ls-tree", "ncn-s001")
+
+		require.NoError(t, ncn.Rebuild(t.Context(), cluster.Site().Host("ncn-s001"), ncn.Storage, rig.DestroyOSDs()))
+		cluster.OnCall(nil, nil)
+
+		require.Equal(t, rig.ReinstalledOnce, cluster.Machine("ncn-s001").Generation())
+		require.False(t, rig.IsArmed(t, cluster, "ncn-s001"))
+		require.Equal(t, "HEALTH_OK\n", cephHealth(cluster))
+		osds, _, _ := cluster.RunCeph("osd", "ls-tree", "ncn-s001")
 		require.Equal(t, "0\n1\n", osds)
 	})
 }
 
-// OSDs that Ceph cannot do without, and disks that are no OSDs, are refused before anything is
-// changed.
+// A rebuild is refused before any change if Ceph needs the OSDs, or if a disk is not one of the
+// node's OSDs.
 func TestDestroyOSDsRefuses(t *testing.T) {
-	disk := func(change func(*blockdev.Device)) func(*testing.T, *fakes.Cluster) {
+	changeOSDDisk := func(change func(*blockdev.Device)) func(*testing.T, *fakes.Cluster) {
 		return func(_ *testing.T, cluster *fakes.Cluster) {
 			cluster.Machine("ncn-s001").ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
 				change(disks[3])
@@ -58,62 +62,79 @@ func TestDestroyOSDsRefuses(t *testing.T) {
 			})
 		}
 	}
-	for name, c := range map[string]struct {
-		spoil func(*testing.T, *fakes.Cluster)
-		says  string
+	tests := map[string]struct {
+		arrange func(*testing.T, *fakes.Cluster)
+		wantErr string
 	}{
 		"too few nodes": {
-			func(_ *testing.T, cluster *fakes.Cluster) { cluster.RunCeph("osd", "out", "6", "7") },
-			"the pool data has 3 copies on as many nodes, and 2 other nodes",
+			arrange: func(_ *testing.T, cluster *fakes.Cluster) { cluster.RunCeph("osd", "out", "6", "7") },
+			wantErr: "the pool data has 3 copies on as many nodes, and 2 other nodes",
 		},
 		"an OSD of another cluster": {
-			disk(func(d *blockdev.Device) { d.Children[0].Tags = "ceph.cluster_fsid=other,ceph.osd_id=1" }),
-			"is not an OSD of this Ceph cluster",
+			arrange: changeOSDDisk(func(d *blockdev.Device) {
+				d.Children[0].Tags = "ceph.cluster_fsid=other,ceph.osd_id=1"
+			}),
+			wantErr: "is not an OSD of this Ceph cluster",
 		},
 		"a file system": {
-			disk(func(d *blockdev.Device) { d.Children, d.Signature = nil, "xfs" }), `carries "xfs"`,
+			arrange: changeOSDDisk(func(d *blockdev.Device) { d.Children, d.Signature = nil, "xfs" }),
+			wantErr: `carries "xfs"`,
 		},
-		"volumes that do not show": {
-			disk(func(d *blockdev.Device) { d.Children, d.Owner = nil, "ceph-1" }), "not active",
+		"inactive volumes": {
+			arrange: changeOSDDisk(func(d *blockdev.Device) { d.Children, d.Owner = nil, "ceph-1" }),
+			wantErr: "not active",
 		},
 		"an OSD without a disk": {
-			disk(func(d *blockdev.Device) { d.Children, d.Signature = nil, "" }), "none of its disks has that OSD",
+			arrange: changeOSDDisk(func(d *blockdev.Device) { d.Children, d.Signature = nil, "" }),
+			wantErr: "none of its disks has that OSD",
 		},
-		"an OSD of another node": {func(_ *testing.T, cluster *fakes.Cluster) {
-			cluster.Machine("ncn-s001").ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
-				moved := *disks[3]
-				volume := *moved.Children[0]
-				volume.Name, volume.Tags = "/dev/mapper/ceph--2-osd",
-					strings.Replace(volume.Tags, "osd_id=1", "osd_id=2", 1)
-				moved.Name, moved.WWN, moved.Children = "/dev/sdi", "0x5000c500a1b2c3d4", []*blockdev.Device{&volume}
-				return append(disks, &moved)
-			})
-		}, "osd.2, which Ceph lists on ncn-s002"},
-	} {
+		"an OSD of another node": {
+			arrange: func(_ *testing.T, cluster *fakes.Cluster) {
+				cluster.Machine("ncn-s001").ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
+					volume := *disks[3].Children[0]
+					volume.Name = "/dev/mapper/ceph--2-osd"
+					volume.Tags = strings.Replace(volume.Tags, "osd_id=1", "osd_id=2", 1)
+
+					moved := *disks[3]
+					moved.Name, moved.WWN = "/dev/sdi", "0x5000c500a1b2c3d4"
+					moved.Children = []*blockdev.Device{&volume}
+					return append(disks, &moved)
+				})
+			},
+			wantErr: "osd.2, which Ceph lists on ncn-s002",
+		},
+	}
+
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := newFourStorageCluster(t)
-				c.spoil(t, w)
-				before := len(w.Calls())
-				err := ncn.Rebuild(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage, rig.DestroyOSDs())
-				require.ErrorContains(t, err, c.says)
+				cluster := newFourStorageCluster(t)
+				tt.arrange(t, cluster)
+				before := len(cluster.Calls())
+
+				err := ncn.Rebuild(t.Context(), cluster.Site().Host("ncn-s001"), ncn.Storage, rig.DestroyOSDs())
+
+				require.ErrorContains(t, err, tt.wantErr)
 				require.ErrorIs(t, err, lifecycle.Precondition)
 				require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(err))
-				require.Len(t, w.Calls(), before)
+				require.Len(t, cluster.Calls(), before)
 			})
 		})
 	}
-	synctest.Test(t, func(t *testing.T) {
-		cluster := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 1, Storage: 3})
-		require.ErrorIs(t, ncn.Wipe(t.Context(), cluster.Site().Host("ncn-s001"), ncn.Storage, rig.DestroyOSDs()),
-			lifecycle.Invalid)
-		require.ErrorIs(t, ncn.Rebuild(t.Context(), cluster.Site().Host("ncn-w001"), ncn.Worker, rig.DestroyOSDs()),
-			lifecycle.Invalid)
-		require.ErrorContains(
-			t,
-			ncn.Rebuild(t.Context(), cluster.Site().Host("ncn-s001"), ncn.Storage, rig.DestroyOSDs()),
-			"cannot tolerate the loss of",
-		)
+
+	t.Run("unsuitable requests", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			cluster := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 1, Storage: 3})
+
+			err := ncn.Wipe(t.Context(), cluster.Site().Host("ncn-s001"), ncn.Storage, rig.DestroyOSDs())
+			require.ErrorIs(t, err, lifecycle.Invalid, "only a rebuild destroys OSDs")
+
+			err = ncn.Rebuild(t.Context(), cluster.Site().Host("ncn-w001"), ncn.Worker, rig.DestroyOSDs())
+			require.ErrorIs(t, err, lifecycle.Invalid, "a worker has no OSDs")
+
+			err = ncn.Rebuild(t.Context(), cluster.Site().Host("ncn-s001"), ncn.Storage, rig.DestroyOSDs())
+			require.ErrorContains(t, err, "cannot tolerate the loss of", "two nodes cannot hold three copies")
+		})
 	})
 }
 
@@ -123,18 +144,20 @@ func TestFailedDestroyOSDsReturnsOSDsToCeph(t *testing.T) {
 	for _, step := range []string{"backup", "boot-device", "power-off"} {
 		t.Run(step, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := newFourStorageCluster(t)
-				w.Journal().OnAppend(func(before bool, _ journal.Lease, r journal.Record) error {
+				cluster := newFourStorageCluster(t)
+				cluster.Journal().OnAppend(func(before bool, _ journal.Lease, r journal.Record) error {
 					if !before && r.Type == journal.RecordResult && r.Step == step {
-						w.RunCeph("osd", "in", "0") // somebody needs it
+						cluster.RunCeph("osd", "in", "0") // an administrator puts the OSD back in use
 					}
 					return nil
 				})
-				err := ncn.Rebuild(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage, rig.DestroyOSDs())
+
+				err := ncn.Rebuild(t.Context(), cluster.Site().Host("ncn-s001"), ncn.Storage, rig.DestroyOSDs())
+
 				require.ErrorContains(t, err, "cannot yet determine") // Ceph's response for an OSD that is down
-				require.Equal(t, 1, w.Machine("ncn-s001").Generation())
-				require.False(t, rig.IsArmed(t, w, "ncn-s001"))
-				dump, _, _ := w.RunCeph("osd", "dump")
+				require.Equal(t, rig.NeverReinstalled, cluster.Machine("ncn-s001").Generation())
+				require.False(t, rig.IsArmed(t, cluster, "ncn-s001"))
+				dump, _, _ := cluster.RunCeph("osd", "dump")
 				require.NotContains(t, dump, " out ")
 			})
 		})
@@ -153,8 +176,10 @@ func TestStorageNodeFailsDuringTheMove(t *testing.T) {
 			}
 			return check(c)
 		})
+
 		err := ncn.Rebuild(t.Context(), cluster.Site().Host("ncn-s001"), ncn.Storage, rig.DestroyOSDs())
 		cluster.OnCall(nil, nil)
+
 		require.ErrorContains(t, err, "Ceph cannot lose")
 		dump, _, _ := cluster.RunCeph("osd", "dump")
 		require.NotContains(t, dump, " out ")
@@ -166,14 +191,16 @@ func TestCancelDuringTheMove(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := fakes.NewCluster(t, fakes.Layout{Masters: 1, Storage: 4, Boot: 5 * time.Hour})
 		site := cluster.Site()
-		p, err := rig.PlanHost(t.Context(), site.Host("ncn-s001"), ncn.OpRebuild, ncn.Storage, rig.DestroyOSDs())
+		plan, err := rig.PlanHost(t.Context(), site.Host("ncn-s001"), ncn.OpRebuild, ncn.Storage, rig.DestroyOSDs())
 		require.NoError(t, err)
 		ended := make(chan error, 1)
-		go func() { ended <- rig.RunPlan(t.Context(), site, p) }()
+		go func() { ended <- rig.RunPlan(t.Context(), site, plan) }()
 		time.Sleep(time.Hour)
+
 		asked := time.Now()
-		require.NoError(t, engine.Cancel(t.Context(), p.ID, rig.PlannerOf(site), "not now",
+		require.NoError(t, engine.Cancel(t.Context(), plan.ID, rig.PlannerOf(site), "not now",
 			engine.WithJournal(cluster.Journal())))
+
 		require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(<-ended))
 		require.LessOrEqual(t, time.Since(asked), time.Minute)
 		dump, _, _ := cluster.RunCeph("osd", "dump")
@@ -181,65 +208,73 @@ func TestCancelDuringTheMove(t *testing.T) {
 	})
 }
 
-// I3: a node that somebody else turned off may have other disks now, which an armed boot would
-// erase.
+// I3: a node that was turned off outside the run may have different disks now, which an armed boot
+// would erase.
 func TestDestroyOSDsRefusesNodeThatIsOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newFourStorageCluster(t)
-		run := stopStorageRebuildAfter(t, w, "boot-device", rig.DestroyOSDs())
-		rig.TurnOff(t, w, "ncn-s001")
-		w.Machine("ncn-s001").ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
+		cluster := newFourStorageCluster(t)
+		run := stopStorageRebuildAfter(t, cluster, "boot-device", rig.DestroyOSDs())
+		rig.TurnOff(t, cluster, "ncn-s001")
+		cluster.Machine("ncn-s001").ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
 			added := *disks[3]
-			added.Name, added.WWN, added.Children, added.Signature = "/dev/sdz", "0x5000c500a1b2c3d4", nil, "xfs"
+			added.Name = "/dev/sdz"
+			added.WWN = "0x5000c500a1b2c3d4"
+			added.Children = nil
+			added.Signature = "xfs"
 			return append(disks, &added)
 		})
-		err := rig.ResumeRun(t.Context(), w.Site(), run)
+
+		err := rig.ResumeRun(t.Context(), cluster.Site(), run)
+
 		require.ErrorIs(t, err, lifecycle.Incomplete)
 		require.ErrorContains(t, err, "turn it on")
-		require.False(t, rig.IsArmed(t, w, "ncn-s001"))
+		require.False(t, rig.IsArmed(t, cluster, "ncn-s001"))
 
-		rig.TurnOn(t, w, "ncn-s001")
-		require.Equal(t, 1, w.Machine("ncn-s001").Generation())
-		require.NoError(t, ncn.PostRebuild(t.Context(), w.Site().Host("ncn-s001")))
-		require.Equal(t, "HEALTH_OK\n", cephHealth(w))
-		require.ErrorContains(t, ncn.Rebuild(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage, rig.DestroyOSDs()),
-			`/dev/sdz carries "xfs"`)
+		rig.TurnOn(t, cluster, "ncn-s001")
+		require.Equal(t, rig.NeverReinstalled, cluster.Machine("ncn-s001").Generation())
+		require.NoError(t, ncn.PostRebuild(t.Context(), cluster.Site().Host("ncn-s001")))
+		require.Equal(t, "HEALTH_OK\n", cephHealth(cluster))
+
+		err = ncn.Rebuild(t.Context(), cluster.Site().Host("ncn-s001"), ncn.Storage, rig.DestroyOSDs())
+
+		require.ErrorContains(t, err, `/dev/sdz carries "xfs"`)
 	})
 }
 
 // I1: a retry does not turn off a monitor that the failed run has started again.
 func TestRetryOfDestroyOSDs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newFourStorageCluster(t)
-		removeOSDs(t, w, "ncn-s001") // else Ceph needs its OSDs again
-		w.Fail(fakes.Exec.Command("ncn.backup"), lifecycle.Denied)
+		cluster := newFourStorageCluster(t)
+		removeOSDs(t, cluster, "ncn-s001") // otherwise Ceph would need them again
+		cluster.Fail(fakes.Exec.Command("ncn.backup"), lifecycle.Denied)
 		var failed *lifecycle.StateError
-		require.ErrorAs(t, ncn.Rebuild(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage, rig.DestroyOSDs()), &failed)
-		rig.TurnOff(t, w, "ncn-s002")
-		w.OnCall(nil, newStorageQuorumCheck(t, w))
-		err := engine.Retry(
-			t.Context(),
-			rollout.RunID(failed.Run, "ncn-s001"),
-			rig.PlannerOf(w.Site()),
-			engine.WithJournal(w.Journal()),
-		)
-		w.OnCall(nil, nil)
+		host := cluster.Site().Host("ncn-s001")
+		require.ErrorAs(t, ncn.Rebuild(t.Context(), host, ncn.Storage, rig.DestroyOSDs()), &failed)
+
+		rig.TurnOff(t, cluster, "ncn-s002")
+		cluster.OnCall(nil, newStorageQuorumCheck(t, cluster))
+
+		run := rollout.RunID(failed.Run, "ncn-s001")
+		err := engine.Retry(t.Context(), run, rig.PlannerOf(cluster.Site()), engine.WithJournal(cluster.Journal()))
+		cluster.OnCall(nil, nil)
+
 		require.ErrorContains(t, err, "started again")
 	})
 }
 
-// A run that is killed while Ceph makes the new OSDs, and resumed, does not delete what they have
-// on the node.
+// If a run is killed while Ceph is creating the new OSDs, the resumed run does not delete their
+// files.
 func TestResumedDestroyOSDsKeepsNewOSDFiles(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newFourStorageCluster(t)
-		first := w.Journal().Process("first")
+		cluster := newFourStorageCluster(t)
+		first := cluster.Journal().Process("first")
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		p, err := rig.PlanHost(ctx, w.Site().Host("ncn-s001"), ncn.OpRebuild, ncn.Storage, rig.DestroyOSDs())
+		plan, err := rig.PlanHost(ctx, cluster.Site().Host("ncn-s001"), ncn.OpRebuild, ncn.Storage, rig.DestroyOSDs())
 		require.NoError(t, err)
+
 		var returned bool
-		w.OnCall(func(c fakes.Call) error {
+		cluster.OnCall(func(c fakes.Call) error {
 			require.False(t, returned && c.Name == "ncn.osds-remove-files", "the new OSDs would lose their files")
 			return nil
 		}, func(c fakes.Call) error {
@@ -250,33 +285,39 @@ func TestResumedDestroyOSDsKeepsNewOSDFiles(t *testing.T) {
 			}
 			return nil
 		})
-		require.Error(t, engine.Run(ctx, p, engine.WithJournal(first)))
-		// not all daemons run yet
+
+		require.Error(t, engine.Run(ctx, plan, engine.WithJournal(first)))
+
+		// Stop Ceph, so that the resumed run finds that not all daemons are running yet.
 		stop := lifecycle.Command{
 			Name: "ncn.ceph-service", Script: ncn.Scripts()["ncn.ceph-service"], Args: []string{"disable"},
 		}
-		_, err = w.Exec().Run(t.Context(), lifecycle.Node{Name: "ncn-s001"}, stop)
+		_, err = cluster.Exec().Run(t.Context(), lifecycle.Node{Name: "ncn-s001"}, stop)
 		require.NoError(t, err)
-		require.NoError(t, engine.Resume(t.Context(), p.ID, rig.PlannerOf(w.Site()),
-			engine.WithJournal(w.Journal())))
+
+		require.NoError(t, engine.Resume(t.Context(), plan.ID, rig.PlannerOf(cluster.Site()),
+			engine.WithJournal(cluster.Journal())))
 		require.True(t, returned)
 	})
 }
 
-// peeringCephRunner gives the response of Ceph while a node's OSDs are down and placement groups
-// are peering, a few times.
+// peeringCephRunner simulates placement groups that are peering after the node's OSDs have stopped:
+// the first three times, Ceph cannot say whether the OSDs are empty.
 type peeringCephRunner struct {
 	lifecycle.Runner
-	stopped *bool
-	times   *int
+	isStopped    bool
+	inconclusive int // the number of such responses so far
 }
 
-func (r peeringCephRunner) Run(
+func (r *peeringCephRunner) Run(
 	ctx context.Context, node lifecycle.Node, cmd lifecycle.Command,
 ) (lifecycle.Result, error) {
-	*r.stopped = *r.stopped || cmd.Name == "ncn.ceph-service"
-	if cmd.Name == "ncn.ceph-empty" && *r.stopped && *r.times < 3 {
-		*r.times++
+	if cmd.Name == "ncn.ceph-service" {
+		r.isStopped = true
+	}
+
+	if cmd.Name == "ncn.ceph-empty" && r.isStopped && r.inconclusive < 3 {
+		r.inconclusive++
 		return lifecycle.Result{
 			Stdout: []byte("Error EAGAIN: OSD(s) 0,1 have no reported stats, and not all PGs are active+clean; we " +
 				"cannot draw any conclusions.\n"),
@@ -289,11 +330,15 @@ func (r peeringCephRunner) Run(
 // data took hours to move.
 func TestDestroyOSDsRechecksCeph(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newFourStorageCluster(t)
-		site, times := w.Site(), 0
-		site.Exec = peeringCephRunner{site.Exec, new(bool), &times}
-		require.NoError(t, ncn.Rebuild(t.Context(), site.Host("ncn-s001"), ncn.Storage, rig.DestroyOSDs()))
-		require.Equal(t, 3, times)
+		cluster := newFourStorageCluster(t)
+		site := cluster.Site()
+		runner := &peeringCephRunner{Runner: site.Exec}
+		site.Exec = runner
+
+		err := ncn.Rebuild(t.Context(), site.Host("ncn-s001"), ncn.Storage, rig.DestroyOSDs())
+
+		require.NoError(t, err)
+		require.Equal(t, 3, runner.inconclusive)
 	})
 }
 
@@ -314,11 +359,13 @@ func (r silentCephRunner) Run(
 // I9: OSDs are empty only when Ceph says so.
 func TestDestroyOSDsNeedsAResponse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newFourStorageCluster(t)
-		site := w.Site()
+		cluster := newFourStorageCluster(t)
+		site := cluster.Site()
 		site.Exec = silentCephRunner{site.Exec}
-		require.ErrorContains(t, ncn.Rebuild(t.Context(), site.Host("ncn-s001"), ncn.Storage, rig.DestroyOSDs()),
-			"without a message")
-		require.Equal(t, 1, w.Machine("ncn-s001").Generation())
+
+		err := ncn.Rebuild(t.Context(), site.Host("ncn-s001"), ncn.Storage, rig.DestroyOSDs())
+
+		require.ErrorContains(t, err, "without a message")
+		require.Equal(t, rig.NeverReinstalled, cluster.Machine("ncn-s001").Generation())
 	})
 }
