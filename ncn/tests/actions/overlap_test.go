@@ -92,7 +92,7 @@ func lastActions() map[string]func(f *rig.Fixture, effect func()) {
 func TestDurationWithDefaultSettings(t *testing.T) {
 	noBMC := twoWorkers()
 	noBMC.NoBMC = true
-	for name, tt := range map[string]struct {
+	tests := map[string]struct {
 		layout fakes.Layout
 		op     ncn.Op
 		node   string
@@ -100,14 +100,34 @@ func TestDurationWithDefaultSettings(t *testing.T) {
 		want   time.Duration
 	}{
 		// The machine needs 143 s from the reboot command until its pods are ready.
-		"reboot without a BMC": {noBMC, ncn.OpReboot, "worker1", nil, 220 * time.Second},
-		"reboot with a BMC":    {twoWorkers(), ncn.OpReboot, "worker1", nil, 262 * time.Second},
+		"reboot without a BMC": {layout: noBMC, op: ncn.OpReboot, node: "worker1", want: 220 * time.Second},
+		"reboot with a BMC":    {layout: twoWorkers(), op: ncn.OpReboot, node: "worker1", want: 262 * time.Second},
 		// The pods must stay ready for 60 s, and each of two heartbeats takes up to 10 s.
-		"script with a check": {twoWorkers(), ncn.OpMaintain, "worker1", addScriptWithCheck, 80 * time.Second},
-		"function":            {twoWorkers(), ncn.OpMaintain, "worker1", addFunc, 80 * time.Second},
+		"script with a check": {
+			layout: twoWorkers(),
+			op:     ncn.OpMaintain,
+			node:   "worker1",
+			action: addScriptWithCheck,
+			want:   80 * time.Second,
+		},
+		"function": {
+			layout: twoWorkers(),
+			op:     ncn.OpMaintain,
+			node:   "worker1",
+			action: addFunc,
+			want:   80 * time.Second,
+		},
 		// A storage node has neither pods nor a kubelet, so it only has to stay up.
-		"storage node": {rig.SmallestCSM(), ncn.OpMaintain, ownStorage, addScriptWithCheck, 30 * time.Second},
-	} {
+		"storage node": {
+			layout: rig.SmallestCSM(),
+			op:     ncn.OpMaintain,
+			node:   storageNode,
+			action: addScriptWithCheck,
+			want:   30 * time.Second,
+		},
+	}
+
+	for name, tt := range tests {
 		rig.Subtest(t, name, tt.layout, func(t *testing.T, f *rig.Fixture) {
 			if tt.action != nil {
 				tt.action(f, ncn.Drained, func() {})
@@ -141,7 +161,8 @@ func requireRestartIsNoticed(t *testing.T, f *rig.Fixture, op ncn.Op, hasRestart
 		if e.Step == "uncordon" && e.Outcome == lifecycle.OutcomeDone {
 			node, _ := f.Kubernetes().Node("worker1")
 			machine := f.Machine("worker1")
-			wasReturned, wasOnNewBoot = true, hasRestarted.Load() && machine.IsUp() && node.BootID == machine.BootID()
+			wasReturned = true
+			wasOnNewBoot = hasRestarted.Load() && machine.IsUp() && node.BootID == machine.BootID()
 		}
 	})
 
@@ -196,7 +217,7 @@ func TestStorageNodeStaysUpFor30SecondsAfterTheLastAction(t *testing.T) {
 				changed = time.Now()
 			})
 
-			require.NoError(t, f.Run(ncn.OpMaintain, ownStorage))
+			require.NoError(t, f.Run(ncn.OpMaintain, storageNode))
 
 			require.Equal(t, 30*time.Second, time.Since(changed))
 		})
@@ -256,15 +277,17 @@ func TestResumedRunWatchesItsNodeAgain(t *testing.T) {
 		ctx, interrupt := context.WithCancel(t.Context())
 		defer interrupt()
 		f.After("up-after-patch", interrupt)
-		require.Error(t, f.Jobs().Run(ctx, f.NewSpec(ncn.OpMaintain, "worker1"), job.WithID(ownJob)))
-		resumed, ended := time.Now(), map[string]time.Duration{}
+		require.Error(t, f.Jobs().Run(ctx, f.NewSpec(ncn.OpMaintain, "worker1"), job.WithID(jobID)))
+
+		resumed := time.Now()
+		ended := map[string]time.Duration{}
 		f.Site.Observer = func(e lifecycle.Event) {
 			if e.Type == lifecycle.EventResult {
 				ended[e.Step] = time.Since(resumed)
 			}
 		}
 
-		require.NoError(t, f.Jobs().Execute(t.Context(), ownJob))
+		require.NoError(t, f.Jobs().Execute(t.Context(), jobID))
 
 		require.GreaterOrEqual(t, ended["wait-healthy"], 30*time.Second)
 		require.GreaterOrEqual(t, ended["check-daemonsets"], time.Minute)
