@@ -39,15 +39,17 @@ func TestRebootDoesNotReportLastMonthsBootAsItsOwn(t *testing.T) {
 }
 
 func TestNewRequestTakesNoCreditForOldWork(t *testing.T) {
-	for op, tt := range map[ncn.Op]struct {
+	tests := map[ncn.Op]struct {
 		step string
-		run  lifecycle.Kind
+		want lifecycle.Kind
 	}{
 		ncn.OpReboot:   {"uncordon", lifecycle.Incomplete},
 		ncn.OpMaintain: {"uncordon", lifecycle.Incomplete},
 		ncn.OpBackup:   {"backup", lifecycle.Incomplete},
 		ncn.OpRebuild:  {"uncordon", lifecycle.Conflict},
-	} {
+	}
+
+	for op, tt := range tests {
 		rig.Subtest(t, string(op), rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
 			f.PollLessOften()
 			spec := f.NewSpec(op, "worker1", "worker2")
@@ -82,7 +84,7 @@ func TestNewRequestTakesNoCreditForOldWork(t *testing.T) {
 			f.Wait(time.Minute)
 
 			requireConflicts()
-			require.Equal(t, tt.run, lifecycle.KindOf(f.Jobs().Run(t.Context(), spec)))
+			require.Equal(t, tt.want, lifecycle.KindOf(f.Jobs().Run(t.Context(), spec)))
 		})
 	}
 }
@@ -99,7 +101,7 @@ func TestNightlyBackupTakesNoCreditForLastNightsBackup(t *testing.T) {
 }
 
 func TestResumedRebootRestartsItsNodeOnce(t *testing.T) {
-	for name, tt := range map[string]struct {
+	tests := map[string]struct {
 		step string
 		idle time.Duration
 		opts []job.Option
@@ -108,10 +110,13 @@ func TestResumedRebootRestartsItsNodeOnce(t *testing.T) {
 		"retry on the next day": {step: "uncordon", idle: 24 * time.Hour},
 		"late, with the ID":     {step: "uncordon", idle: rig.Month, opts: []job.Option{job.WithID("old")}},
 		"late, only drained":    {step: "drain", idle: rig.Month},
-	} {
+	}
+
+	for name, tt := range tests {
 		rig.Subtest(t, name, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
 			f.PollLessOften()
-			spec, first := f.NewSpec(ncn.OpReboot, "worker1"), f.Machine("worker1").BootID()
+			spec := f.NewSpec(ncn.OpReboot, "worker1")
+			first := f.Machine("worker1").BootID()
 			interruptRequest(f, spec, tt.step)
 			f.Wait(tt.idle)
 			interrupted := f.Machine("worker1").BootID()
@@ -121,20 +126,21 @@ func TestResumedRebootRestartsItsNodeOnce(t *testing.T) {
 			require.NoError(t, f.Jobs().Run(t.Context(), spec, tt.opts...))
 
 			require.Equal(t, "old", id)
-			hasBootedBefore, hasBootedNow := interrupted != first, f.Machine("worker1").BootID() != interrupted
-			require.NotEqual(t, hasBootedBefore, hasBootedNow)
+			hasBootedBefore := interrupted != first
+			hasBootedNow := f.Machine("worker1").BootID() != interrupted
+			require.NotEqual(t, hasBootedBefore, hasBootedNow, "exactly one of the two calls boots the node")
 		})
 	}
 }
 
 func TestNewMaintenanceRepeatsTheActionOfAFailedJob(t *testing.T) {
-	rig.Subtest(t, "failed check", rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
 		f.PollLessOften()
 		runs := 0
 		flash := f.AddAction("flash", ncn.Drained, func(context.Context, ncn.Task) error { runs++; return nil })
-		correct := f.AddFailingCheck(ncn.Return, "worker1")
+		repair := f.AddFailingCheck(ncn.Return, "worker1")
 		require.Error(t, ncn.Maintain(t.Context(), f.Site.Host("worker1"), flash))
-		correct()
+		repair()
 		f.Wait(rig.Month)
 
 		require.NoError(t, ncn.Maintain(t.Context(), f.Site.Host("worker1"), flash))
@@ -144,7 +150,7 @@ func TestNewMaintenanceRepeatsTheActionOfAFailedJob(t *testing.T) {
 }
 
 func TestTimerRebootsANodeAgainAfterFinishingLastMonthsJob(t *testing.T) {
-	rig.Subtest(t, "reboot", rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
 		f.PollLessOften()
 		timer := ncn.Timer{Site: f.Site, Spec: ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"worker1"}}}
 		rig.PutFile(t, f.Cluster, "worker1", "/run/reboot-required", "")

@@ -10,7 +10,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/internal/test/rig"
 	"github.com/ncnkit/lifecycle/job"
@@ -19,26 +18,22 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// versionScene is the rebuild "j", which versions of one program run in turn.
-type versionScene struct {
-	*testing.T
-	cluster *fakes.Cluster
-	spec    ncn.Spec
-	phase   ncn.Phase
-	ran     []string // steps of the action
+// versionedJob is the rebuild "j", which different versions of a program execute in turn.
+type versionedJob struct {
+	*rig.Fixture
+	spec  ncn.Spec
+	phase ncn.Phase // of the program's action
+	ran   []string  // the steps of that action that have run
 }
 
-func playVersions(t *testing.T, node string, test func(*versionScene)) {
-	rig.CallCase{Node: node}.Run(t, func(t *testing.T, cluster *fakes.Cluster, _ *ncn.Site) {
-		spec := ncn.Spec{Op: ncn.OpRebuild, Role: ncn.AnyRole, Hosts: []string{node}}
-		test(&versionScene{T: t, cluster: cluster, spec: spec, phase: ncn.Booted})
-	})
+func newVersionedJob(f *rig.Fixture, node string) *versionedJob {
+	return &versionedJob{Fixture: f, spec: rig.RebuildSpec(node), phase: ncn.Booted}
 }
 
 // listedSteps is the work of an action. Its steps "undo…" are final, and "flash…" are one-shot.
 type listedSteps struct {
-	scene *versionScene
-	ids   []string
+	ran *[]string
+	ids []string
 }
 
 func (listedSteps) Plan(context.Context, ncn.Task) (json.RawMessage, error) { return nil, nil }
@@ -46,11 +41,13 @@ func (listedSteps) Plan(context.Context, ncn.Task) (json.RawMessage, error) { re
 func (l listedSteps) Steps(ncn.Task, json.RawMessage) (steps, final []lifecycle.Step) {
 	for _, id := range l.ids {
 		s := lifecycle.Step{ID: id, Effect: lifecycle.Idempotent, Do: func(context.Context) error {
-			if l.scene.ran = append(l.scene.ran, id); id == "fail" {
+			*l.ran = append(*l.ran, id)
+			if id == "fail" {
 				return lifecycle.Denied
 			}
 			return nil
 		}}
+
 		switch {
 		case id == "panic":
 			panic("the facts have an older form")
@@ -65,122 +62,135 @@ func (l listedSteps) Steps(ncn.Task, json.RawMessage) (steps, final []lifecycle.
 	return steps, final
 }
 
-func (s *versionScene) program(action, steps string) *job.Service {
-	site := s.cluster.Site()
+// programWithAction returns a version of the program whose action has these space-separated steps.
+func (j *versionedJob) programWithAction(action, steps string) *job.Service {
+	site := j.Cluster.Site()
 	site.Actions = []ncn.Action{
-		{Name: action, Phase: s.phase, Applies: ncn.Always, Do: listedSteps{s, strings.Fields(steps)}},
+		{Name: action, Phase: j.phase, Applies: ncn.Always, Do: listedSteps{&j.ran, strings.Fields(steps)}},
 	}
 	return job.New(site.Journal, ncn.Kind(site))
 }
 
-func (s *versionScene) interruptAt(step string, jobs *job.Service) {
-	ctx, stop := context.WithCancel(s.Context())
+// interruptAt starts the job in a program that exits at the step.
+func (j *versionedJob) interruptAt(step string, jobs *job.Service) {
+	ctx, stop := context.WithCancel(j.T.Context())
 	defer stop()
 	err := jobs.With(lifecycle.WithObserver(func(e lifecycle.Event) {
 		if e.Step == step {
 			stop()
 		}
-	})).Run(ctx, s.spec, job.WithID("j"))
-	require.Equal(s, lifecycle.StateOpen, lifecycle.StateOf(err), err)
+	})).Run(ctx, j.spec, job.WithID("j"))
+	require.Equal(j.T, lifecycle.StateOpen, lifecycle.StateOf(err), err)
 }
 
-func (s *versionScene) cancel(jobs *job.Service) {
-	require.NoError(s, jobs.Cancel(s.Context(), "j", "new version"))
-	err := jobs.Execute(s.Context(), "j")
-	require.Equal(s, lifecycle.StateCanceled, lifecycle.StateOf(err), err)
-	states, err := s.cluster.Site().NodeStates(s.Context(), s.spec.Hosts...)
-	require.NoError(s, err)
-	require.False(s, states[0].Armed)
+// cancel cancels the job, and requires that its node ends up disarmed.
+func (j *versionedJob) cancel(jobs *job.Service) {
+	require.NoError(j.T, jobs.Cancel(j.T.Context(), "j", "new version"))
+	err := jobs.Execute(j.T.Context(), "j")
+	require.Equal(j.T, lifecycle.StateCanceled, lifecycle.StateOf(err), err)
+
+	states, err := j.Cluster.Site().NodeStates(j.T.Context(), j.spec.Hosts...)
+	require.NoError(j.T, err)
+	require.False(j.T, states[0].Armed)
 }
 
-func (s *versionScene) finish(jobs *job.Service) {
-	require.NoError(s, jobs.CheckCanExecute(s.Context(), "j"))
-	require.NoError(s, jobs.Execute(s.Context(), "j"))
-	require.Equal(s, 2, s.cluster.Machine(s.spec.Hosts[0]).Generation())
+// finish executes the rest of the job, and requires that its node was reinstalled exactly once.
+func (j *versionedJob) finish(jobs *job.Service) {
+	require.NoError(j.T, jobs.CheckCanExecute(j.T.Context(), "j"))
+	require.NoError(j.T, jobs.Execute(j.T.Context(), "j"))
+	require.Equal(j.T, 2, j.Machine(j.spec.Hosts[0]).Generation())
 }
 
 func TestJobCanBeCanceledAfterAnActionGainedAStep(t *testing.T) {
 	for _, steps := range []string{"sysctl limits", "panic"} {
-		playVersions(t, "ncn-w002", func(s *versionScene) {
-			s.interruptAt("boot", s.program("tune", "sysctl"))
-			jobs := s.program("tune", steps)
-			require.Equal(s, steps == "panic", jobs.CheckCanExecute(s.Context(), "j") != nil)
-			s.cancel(jobs)
-			require.Empty(s, s.ran)
+		rig.Subtest(t, steps, rig.SmallestCSM(), func(t *testing.T, f *rig.Fixture) {
+			j := newVersionedJob(f, "ncn-w002")
+			j.interruptAt("boot", j.programWithAction("tune", "sysctl"))
+			jobs := j.programWithAction("tune", steps)
+
+			require.Equal(t, steps == "panic", jobs.CheckCanExecute(t.Context(), "j") != nil)
+			j.cancel(jobs)
+
+			require.Empty(t, j.ran)
 		})
 	}
 }
 
 func TestCheckCanExecuteAgreesWithExecute(t *testing.T) {
-	playVersions(t, "ncn-w002", func(s *versionScene) {
+	rig.Run(t, rig.SmallestCSM(), func(t *testing.T, f *rig.Fixture) {
+		j := newVersionedJob(f, "ncn-w002")
 		// Only the run records an action that the owner adds to the job of another program.
-		plain := job.New(s.cluster.Journal(), ncn.Kind(s.cluster.Site()))
-		_, err := plain.Submit(s.Context(), s.spec, job.WithID("j"))
-		require.NoError(s, err)
-		s.interruptAt("boot", s.program("tune", "sysctl"))
-		require.ErrorIs(s, plain.CheckCanExecute(s.Context(), "j"), lifecycle.NotFound)
-		require.ErrorIs(s, plain.Execute(s.Context(), "j"), lifecycle.NotFound)
+		plain := f.Jobs()
+		_, err := plain.Submit(t.Context(), j.spec, job.WithID("j"))
+		require.NoError(t, err)
+		j.interruptAt("boot", j.programWithAction("tune", "sysctl"))
 
-		s.finish(s.program("tune", "sysctl limits"))
-		require.Equal(s, []string{"sysctl", "limits"}, s.ran)
+		require.ErrorIs(t, plain.CheckCanExecute(t.Context(), "j"), lifecycle.NotFound)
+		require.ErrorIs(t, plain.Execute(t.Context(), "j"), lifecycle.NotFound)
+
+		j.finish(j.programWithAction("tune", "sysctl limits"))
+		require.Equal(t, []string{"sysctl", "limits"}, j.ran)
 	})
 }
 
 func TestRenamedActionCanBeWaived(t *testing.T) {
 	for step, named := range map[string][]ncn.Use{"boot": nil, "identify": {{Name: "tune"}}} {
-		playVersions(t, "ncn-w002", func(s *versionScene) {
-			s.spec.Actions = named
-			s.interruptAt(step, s.program("tune", "sysctl"))
-			jobs := s.program("tune-kernel", "sysctl")
-			s.cancel(jobs)
-			require.ErrorIs(s, jobs.Continue(s.Context(), "j"), lifecycle.NotFound)
-			require.ErrorIs(s, jobs.Update(s.Context(), "j", s.spec), lifecycle.NotFound)
+		rig.Subtest(t, step, rig.SmallestCSM(), func(t *testing.T, f *rig.Fixture) {
+			j := newVersionedJob(f, "ncn-w002")
+			j.spec.Actions = named
+			j.interruptAt(step, j.programWithAction("tune", "sysctl"))
+			jobs := j.programWithAction("tune-kernel", "sysctl")
+			j.cancel(jobs)
 
-			s.spec.Waive = ncn.Waivers{"tune": "renamed"}
-			require.NoError(s, jobs.Update(s.Context(), "j", s.spec))
-			s.finish(jobs)
-			require.Equal(s, []string{"sysctl"}, s.ran)
+			require.ErrorIs(t, jobs.Continue(t.Context(), "j"), lifecycle.NotFound)
+			require.ErrorIs(t, jobs.Update(t.Context(), "j", j.spec), lifecycle.NotFound)
+
+			j.spec.Waive = ncn.Waivers{"tune": "renamed"}
+			require.NoError(t, jobs.Update(t.Context(), "j", j.spec))
+			j.finish(jobs)
+			require.Equal(t, []string{"sysctl"}, j.ran)
 		})
 	}
 }
 
 func TestChangedStepsOfAnAction(t *testing.T) {
-	for _, tt := range []struct {
+	tests := []struct {
 		before, after, interrupted string
 		needsAttention             bool
 		ran                        string
 	}{
-		{"a b", "b", "drain", false, "b"},
-		{"a b", "b a", "drain", false, "b a"},
-		{"a undo", "a undo2", "drain", false, "a undo2"},
-		{"flash", "flash b undo", "backup", false, "flash undo b undo"},
-		{"flash", "flash2", "backup", true, "flash"},
-		{"a undo", "a", "backup", true, "a"},
-		{"a", "a b", "boot", false, "a"}, // the phase is over
-	} {
-		t.Run(tt.before+" to "+tt.after, func(t *testing.T) {
-			playVersions(t, "ncn-w002", func(s *versionScene) {
-				s.phase = ncn.Drained
-				s.interruptAt(tt.interrupted, s.program("tune", tt.before))
-				jobs := s.program("tune", tt.after)
+		{before: "a b", after: "b", interrupted: "drain", ran: "b"},
+		{before: "a b", after: "b a", interrupted: "drain", ran: "b a"},
+		{before: "a undo", after: "a undo2", interrupted: "drain", ran: "a undo2"},
+		{before: "flash", after: "flash b undo", interrupted: "backup", ran: "flash undo b undo"},
+		{before: "flash", after: "flash2", interrupted: "backup", needsAttention: true, ran: "flash"},
+		{before: "a undo", after: "a", interrupted: "backup", needsAttention: true, ran: "a"},
+		{before: "a", after: "a b", interrupted: "boot", ran: "a"}, // the phase is over
+	}
 
-				err := jobs.Execute(s.Context(), "j")
+	for _, tt := range tests {
+		rig.Subtest(t, tt.before+" to "+tt.after, rig.SmallestCSM(), func(t *testing.T, f *rig.Fixture) {
+			j := newVersionedJob(f, "ncn-w002")
+			j.phase = ncn.Drained
+			j.interruptAt(tt.interrupted, j.programWithAction("tune", tt.before))
+			jobs := j.programWithAction("tune", tt.after)
 
-				require.Equal(s, tt.needsAttention, err != nil, err)
-				require.False(s, lifecycle.KindOf(err).Temporary())
-				require.Equal(s, strings.Fields(tt.ran), s.ran)
-				if tt.needsAttention {
-					require.NoError(s, jobs.Continue(s.Context(), "j"))
-				}
-				s.finish(jobs)
-			})
+			err := jobs.Execute(t.Context(), "j")
+
+			require.Equal(t, tt.needsAttention, err != nil, err)
+			require.False(t, lifecycle.KindOf(err).Temporary())
+			require.Equal(t, strings.Fields(tt.ran), j.ran)
+			if tt.needsAttention {
+				require.NoError(t, jobs.Continue(t.Context(), "j"))
+			}
+			j.finish(jobs)
 		})
 	}
 }
 
-// libraryWithStepBefore plays a version of this package that has gained a step.
-func (s *versionScene) libraryWithStepBefore(id string) *job.Service {
-	d := ncn.Definition(s.cluster.Site())
+// libraryWithStepBefore simulates a newer version of package ncn that has gained a step.
+func (j *versionedJob) libraryWithStepBefore(id string) *job.Service {
+	d := ncn.Definition(j.Cluster.Site())
 	build := d.Rollout
 	d.Rollout = func(jobID string, spec ncn.Spec, f ncn.JobFacts) (*rollout.Rollout, error) {
 		r, err := build(jobID, spec, f)
@@ -193,22 +203,25 @@ func (s *versionScene) libraryWithStepBefore(id string) *job.Service {
 		}
 		return r, err
 	}
-	return job.New(s.cluster.Journal(), job.Define(d))
+	return job.New(j.Journal(), job.Define(d))
 }
 
 func TestNewVersionAtEachStepOfARebuild(t *testing.T) {
 	nodes := rig.CallTable()[0].Nodes
 	for _, node := range level.Sample(nodes[:1], nodes) {
-		steps, _ := undisturbed(rig.CallCase{CallRow: rig.CallTable()[0], Node: node}, t)
+		steps, _ := runWithoutFaults(t, rebuildOf(node))
 		for _, step := range slices.DeleteFunc(steps, func(id string) bool { return id == "check-monitoring" }) {
 			t.Run(node+"/"+step, func(t *testing.T) {
-				playVersions(t, node, func(s *versionScene) {
-					s.interruptAt(step, s.program("tune", "sysctl"))
-					s.finish(s.program("tune", "sysctl limits"))
+				rig.Subtest(t, "new action", rig.LayoutWith(node), func(t *testing.T, f *rig.Fixture) {
+					j := newVersionedJob(f, node)
+					j.interruptAt(step, j.programWithAction("tune", "sysctl"))
+					j.finish(j.programWithAction("tune", "sysctl limits"))
 				})
-				playVersions(t, node, func(s *versionScene) {
-					s.interruptAt(step, job.New(s.cluster.Journal(), ncn.Kind(s.cluster.Site())))
-					s.finish(s.libraryWithStepBefore(step))
+
+				rig.Subtest(t, "new library", rig.LayoutWith(node), func(t *testing.T, f *rig.Fixture) {
+					j := newVersionedJob(f, node)
+					j.interruptAt(step, f.Jobs())
+					j.finish(j.libraryWithStepBefore(step))
 				})
 			})
 		}
@@ -223,36 +236,46 @@ type newerJournal struct {
 
 func (j newerJournal) Records(ctx context.Context, run string) ([]journal.Record, error) {
 	records, err := j.Journal.Records(ctx, run)
-	if err == nil && run == "j" {
-		records = slices.Clone(records)
-		plan, key := *records[0].Plan, `"`+j.part+`":{`
-		plan.Args = []byte(strings.Replace(string(plan.Args), key, key+`"newer":1,`, 1))
-		records[0].Plan = &plan
+	if err != nil {
+		return nil, err
 	}
-	return records, err
+	if run != "j" {
+		return records, nil
+	}
+
+	plan := *records[0].Plan
+	key := `"` + j.part + `":{`
+	plan.Args = []byte(strings.Replace(string(plan.Args), key, key+`"newer":1,`, 1))
+	records = slices.Clone(records)
+	records[0].Plan = &plan
+	return records, nil
 }
 
 func TestJobWithUnknownFieldsCanOnlyBeCanceled(t *testing.T) {
 	for _, part := range []string{"args", "facts"} {
-		playVersions(t, "ncn-w002", func(s *versionScene) {
-			site := s.cluster.Site()
-			s.interruptAt("boot", job.New(site.Journal, ncn.Kind(site)))
-			site.Journal = newerJournal{site.Journal, part}
-			jobs := job.New(site.Journal, ncn.Kind(site))
-			require.ErrorIs(s, jobs.Execute(s.Context(), "j"), lifecycle.Invalid)
-			s.cancel(jobs)
+		rig.Subtest(t, part, rig.SmallestCSM(), func(t *testing.T, f *rig.Fixture) {
+			j := newVersionedJob(f, "ncn-w002")
+			j.interruptAt("boot", f.Jobs())
+			f.Site.Journal = newerJournal{f.Site.Journal, part}
+			jobs := f.Jobs()
+
+			require.ErrorIs(t, jobs.Execute(t.Context(), "j"), lifecycle.Invalid)
+			j.cancel(jobs)
 		})
 	}
 }
 
 func TestGainedStepThatFailsIsUndoneAndPending(t *testing.T) {
 	for steps, ran := range map[string]string{"fail a undo": "fail undo", "a fail undo": "a fail undo"} {
-		playVersions(t, "ncn-w002", func(s *versionScene) {
-			s.spec.Op = ncn.OpReboot
-			s.interruptAt("boot", s.program("tune", "a undo"))
-			require.ErrorIs(s, s.program("tune", steps).Execute(s.Context(), "j"), lifecycle.Denied)
-			require.Equal(s, strings.Fields(ran), s.ran)
-			require.ErrorIs(s, ncn.Uncordon(s.Context(), s.cluster.Site().Host("ncn-w002")), lifecycle.Precondition)
+		rig.Subtest(t, steps, rig.SmallestCSM(), func(t *testing.T, f *rig.Fixture) {
+			j := newVersionedJob(f, "ncn-w002")
+			j.spec.Op = ncn.OpReboot
+			j.interruptAt("boot", j.programWithAction("tune", "a undo"))
+
+			require.ErrorIs(t, j.programWithAction("tune", steps).Execute(t.Context(), "j"), lifecycle.Denied)
+
+			require.Equal(t, strings.Fields(ran), j.ran)
+			require.ErrorIs(t, ncn.Uncordon(t.Context(), f.Site.Host("ncn-w002")), lifecycle.Precondition)
 		})
 	}
 }
