@@ -14,13 +14,16 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// kured reboots a node whenever it gets its own lock, and asks nothing about other nodes.
+// kured reboots a node whenever it gets its own lock, without checking the other nodes.
 func TestQuorumBesideKured(t *testing.T) {
-	rig.Subtest(t, "refused", rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
 		f.PollLessOften()
 		f.InstallKured()
-		boot, began := f.Machine("master2").BootID(), time.Now()
+		boot := f.Machine("master2").BootID()
+		began := time.Now()
+
 		err := f.Run(ncn.OpReboot, "master2")
+
 		rig.RequireFailedCheck(t, err, "kured")
 		require.ErrorIs(t, ncn.CheckSafeToDisrupt(t.Context(), f.Site.Host("master2")), lifecycle.Precondition)
 		require.Less(t, time.Since(began), 5*time.Minute, "waiting does not help")
@@ -39,6 +42,7 @@ func TestKuredDoesNotPreventARepair(t *testing.T) {
 			f.InstallKured()
 			f.Kubernetes().StopKubelet("worker2")
 			time.Sleep(10 * time.Minute)
+
 			require.NoError(t, f.Run(op, "worker2"))
 		})
 	}
@@ -64,7 +68,7 @@ func TestKuredIsFoundUnderAnyName(t *testing.T) {
 		observed = `"observedGeneration":2`
 		running  = observed + `,"desiredNumberScheduled":3`
 	)
-	for name, tt := range map[string]struct {
+	tests := map[string]struct {
 		container, status string
 		err               error
 		passes            bool
@@ -78,12 +82,18 @@ func TestKuredIsFoundUnderAnyName(t *testing.T) {
 		"unreadable":       {container: `"image":1`},
 		"on no node":       {container: kured, status: observed, passes: true},
 		"another program":  {container: `"image":"kured/kured-silencer:1"`, status: running, passes: true},
-	} {
+	}
+
+	for name, tt := range tests {
 		rig.Subtest(t, name, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
 			f.PollLessOften()
-			f.Site.Kube = daemonSetLister{f.Site.Kube, fmt.Appendf(nil, `{"metadata":{"generation":2},
-				"spec":{"template":{"spec":{"containers":[{%s}]}}},"status":{%s}}`, tt.container, tt.status), tt.err}
-			if err := ncn.CheckSafeToDisrupt(t.Context(), f.Site.Host("worker1")); tt.passes {
+			manifest := fmt.Appendf(nil, `{"metadata":{"generation":2},
+				"spec":{"template":{"spec":{"containers":[{%s}]}}},"status":{%s}}`, tt.container, tt.status)
+			f.Site.Kube = daemonSetLister{API: f.Site.Kube, manifest: manifest, err: tt.err}
+
+			err := ncn.CheckSafeToDisrupt(t.Context(), f.Site.Host("worker1"))
+
+			if tt.passes {
 				require.NoError(t, err)
 			} else {
 				rig.RequireFailedCheck(t, err, "kured")

@@ -21,48 +21,51 @@ import (
 
 const probeNamespace = "lifecycle-probe"
 
-// runtimeFixture is a cluster with three actions, which "break", "repair" or "keep" the container
-// runtime of their node.
-type runtimeFixture struct {
-	*rig.Fixture
-	changed []string // the nodes on which an action has run
+// addRuntimeActions registers three actions, which "break", "repair" or "keep" the container
+// runtime of their node, and returns the nodes on which they have run. The test fails if it leaves
+// a probe pod behind.
+func addRuntimeActions(f *rig.Fixture) (changedNodes func() []string) {
+	actions := map[string]func(node string){
+		"break":  f.Kubernetes().BreakRuntime,
+		"repair": f.Kubernetes().RepairRuntime,
+		"keep":   func(string) {},
+	}
+	var changed []string
+	for name, change := range actions {
+		f.AddAction(name, ncn.Drained, func(_ context.Context, task ncn.Task) error {
+			change(task.Node.Name)
+			changed = append(changed, task.Node.Name)
+			return nil
+		})
+	}
+
+	f.T.Cleanup(func() { require.Empty(f.T, listProbes(f), "no probe pod is left") })
+	return func() []string { return changed }
 }
 
-func onRuntimes(t *testing.T, name string, layout fakes.Layout, test func(*testing.T, *runtimeFixture)) {
-	rig.Subtest(t, name, layout, func(t *testing.T, base *rig.Fixture) {
-		f := &runtimeFixture{Fixture: base}
-		for action, change := range map[string]func(string){
-			"break": f.Kubernetes().BreakRuntime, "repair": f.Kubernetes().RepairRuntime, "keep": func(string) {},
-		} {
-			f.AddAction(action, ncn.Drained, func(_ context.Context, task ncn.Task) error {
-				change(task.Node.Name)
-				f.changed = append(f.changed, task.Node.Name)
-				return nil
-			})
-		}
-		test(t, f)
-		require.Empty(t, f.listProbes(), "no probe pod is left")
-	})
-}
-
-func (f *runtimeFixture) maintain(node, action string, opts ...ncn.Option) error {
+func maintain(f *rig.Fixture, node, action string, opts ...ncn.Option) error {
 	return ncn.Maintain(f.T.Context(), f.Site.Host(node), append(opts, ncn.WithAction(action, nil))...)
 }
 
-func (f *runtimeFixture) unlock(node string, opts ...ncn.Option) error {
+// failProbe leaves the node locked, with a broken runtime.
+func failProbe(f *rig.Fixture, node string) {
+	rig.RequireFailedCheck(f.T, maintain(f, node, "break"), "new-pods")
+}
+
+func unlock(f *rig.Fixture, node string, opts ...ncn.Option) error {
 	return ncn.Unlock(f.T.Context(), f.Site.Host(node), opts...)
 }
 
-func (f *runtimeFixture) listProbes() []kube.Pod {
+func listProbes(f *rig.Fixture) []kube.Pod {
 	return slices.DeleteFunc(f.Kubernetes().Pods(), func(p kube.Pod) bool { return p.Namespace != probeNamespace })
 }
 
-func (f *runtimeFixture) countCreatedPods() int {
+func countCreatedPods(f *rig.Fixture) int {
 	return len(slices.DeleteFunc(f.Calls(), func(c fakes.Call) bool { return c.Op != fakes.KubeCreatePod }))
 }
 
 // refusePods makes all further creations of pods fail.
-func (f *runtimeFixture) refusePods(kind lifecycle.Kind) {
+func refusePods(f *rig.Fixture, kind lifecycle.Kind) {
 	f.Fail(fakes.Match{Op: fakes.KubeCreatePod, Count: math.MaxInt}, kind)
 }
 
@@ -83,12 +86,12 @@ func (k rejectingKubelets) Pods(ctx context.Context, q kube.PodQuery) (kube.PodL
 	return list, err
 }
 
-func (f *runtimeFixture) rejectProbes(reason string) {
+func rejectProbes(f *rig.Fixture, reason string) {
 	f.Site.Kube = rejectingKubelets{f.Site.Kube, reason}
 }
 
 // listWarnings returns the steps of a job that have ended with a warning.
-func (f *runtimeFixture) listWarnings(id string) (steps []string) {
+func listWarnings(f *rig.Fixture, id string) (steps []string) {
 	status, err := f.Jobs().Get(f.T.Context(), id, job.WithSteps)
 	require.NoError(f.T, err)
 	for _, s := range status.Hosts[0].Steps {
@@ -100,7 +103,7 @@ func (f *runtimeFixture) listWarnings(id string) (steps []string) {
 }
 
 // killDuringProbe stops the job "j" once its probe pod has a status, and leaves that pod behind.
-func (f *runtimeFixture) killDuringProbe(node, action string) {
+func killDuringProbe(f *rig.Fixture, node, action string) {
 	ctx, kill := context.WithCancel(f.T.Context())
 	defer kill()
 	f.OnCall(nil, func(call fakes.Call) error {
@@ -109,66 +112,82 @@ func (f *runtimeFixture) killDuringProbe(node, action string) {
 		}
 		return nil
 	})
+
 	err := ncn.Maintain(ctx, f.Site.Host(node), ncn.WithAction(action, nil), ncn.WithID("j"))
 	require.Equal(f.T, lifecycle.StateOpen, lifecycle.StateOf(err), "%v", err)
+
 	f.Wait(time.Minute)
-	require.Len(f.T, f.listProbes(), 1)
+	require.Len(f.T, listProbes(f), 1)
 }
 
 func requestNewPods() ncn.Spec { return ncn.Spec{Checks: []ncn.Use{{Name: "new-pods"}}} }
 
 func TestUpdateThatKeepsPodsFromStartingStopsAtTheFirstNode(t *testing.T) {
-	for _, c := range []struct {
+	tests := []struct {
 		name   string
 		layout fakes.Layout
 		nodes  []string
 	}{
-		{"workers", rig.PlainLayout(), []string{"worker1", "worker2", "worker3"}},
-		{"all nodes", rig.PlainLayout(), []string{"master1", "master2", "master3", "worker1", "worker2", "worker3"}},
-		{"kubelets before 1.29", rig.CSM(fakes.CSM16), []string{"ncn-w001", "ncn-w002"}},
-	} {
-		onRuntimes(t, c.name, c.layout, func(t *testing.T, f *runtimeFixture) {
+		{name: "workers", layout: rig.PlainLayout(), nodes: []string{"worker1", "worker2", "worker3"}},
+		{
+			name:   "all nodes",
+			layout: rig.PlainLayout(),
+			nodes:  []string{"master1", "master2", "master3", "worker1", "worker2", "worker3"},
+		},
+		{name: "kubelets before 1.29", layout: rig.CSM(fakes.CSM16), nodes: []string{"ncn-w001", "ncn-w002"}},
+	}
+
+	for _, tt := range tests {
+		rig.Subtest(t, tt.name, tt.layout, func(t *testing.T, f *rig.Fixture) {
+			changedNodes := addRuntimeActions(f)
 			f.Site.Kube = struct{ kube.API }{f.Site.Kube} // a user's wrapper must not hide the probe
 			f.Spec.Actions = []ncn.Use{{Name: "break"}}
 
-			err := f.Run(ncn.OpMaintain, c.nodes...)
+			err := f.Run(ncn.OpMaintain, tt.nodes...)
 
 			rig.RequireFailedCheck(t, err, "new-pods")
-			require.Len(t, f.changed, 1)
-			require.True(t, f.IsCordoned(f.changed[0]))
+			require.Len(t, changedNodes(), 1)
+			require.True(t, f.IsCordoned(changedNodes()[0]))
 		})
 	}
 }
 
 func TestHealthyNodeIsProbedOnce(t *testing.T) {
-	for _, c := range []struct {
+	tests := []struct {
 		name, node string
 		layout     fakes.Layout
 		probes     int
 	}{
-		{"worker", "worker2", rig.PlainLayout(), 1},
-		{"master", "master2", rig.PlainLayout(), 1},
-		{"kubelet before 1.29", "ncn-w002", rig.CSM(fakes.CSM16), 1},
-		{"storage nodes have no pods", "ncn-s002", rig.SmallestCSM(), 0},
-	} {
-		onRuntimes(t, c.name, c.layout, func(t *testing.T, f *runtimeFixture) {
-			require.NoError(t, f.maintain(c.node, "keep", ncn.WithID("j")))
+		{name: "worker", node: "worker2", layout: rig.PlainLayout(), probes: 1},
+		{name: "master", node: "master2", layout: rig.PlainLayout(), probes: 1},
+		{name: "kubelet before 1.29", node: "ncn-w002", layout: rig.CSM(fakes.CSM16), probes: 1},
+		{name: "storage nodes have no pods", node: "ncn-s002", layout: rig.SmallestCSM(), probes: 0},
+	}
 
-			require.Equal(t, c.probes, f.countCreatedPods())
-			require.Empty(t, f.listWarnings("j"))
+	for _, tt := range tests {
+		rig.Subtest(t, tt.name, tt.layout, func(t *testing.T, f *rig.Fixture) {
+			addRuntimeActions(f)
+
+			require.NoError(t, maintain(f, tt.node, "keep", ncn.WithID("j")))
+
+			require.Equal(t, tt.probes, countCreatedPods(f))
+			require.Empty(t, listWarnings(f, "j"))
 		})
 	}
 }
 
 func TestNodeThatFailedTheProbeReturnsOnlyOnceItStartsPods(t *testing.T) {
-	for name, retry := range map[string]func(*runtimeFixture) error{
-		"continue":         func(f *runtimeFixture) error { return f.maintain("worker1", "break", ncn.WithID("j")) },
-		"another maintain": func(f *runtimeFixture) error { return f.maintain("worker1", "keep") },
-		"unlock":           func(f *runtimeFixture) error { return f.unlock("worker1") },
-		"uncordon":         func(f *runtimeFixture) error { return f.Run(ncn.OpUncordon, "worker1") },
-	} {
-		onRuntimes(t, name, rig.PlainLayout(), func(t *testing.T, f *runtimeFixture) {
-			require.Error(t, f.maintain("worker1", "break", ncn.WithID("j")))
+	tests := map[string]func(*rig.Fixture) error{
+		"continue":         func(f *rig.Fixture) error { return maintain(f, "worker1", "break", ncn.WithID("j")) },
+		"another maintain": func(f *rig.Fixture) error { return maintain(f, "worker1", "keep") },
+		"unlock":           func(f *rig.Fixture) error { return unlock(f, "worker1") },
+		"uncordon":         func(f *rig.Fixture) error { return f.Run(ncn.OpUncordon, "worker1") },
+	}
+
+	for name, retry := range tests {
+		rig.Subtest(t, name, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+			addRuntimeActions(f)
+			require.Error(t, maintain(f, "worker1", "break", ncn.WithID("j")))
 
 			rig.RequireFailedCheck(t, retry(f), "new-pods")
 			require.False(t, f.TakesPods("worker1"))
@@ -181,30 +200,47 @@ func TestNodeThatFailedTheProbeReturnsOnlyOnceItStartsPods(t *testing.T) {
 }
 
 func TestAfterAFailedProbe(t *testing.T) {
-	afterFailure := func(name string, test func(*testing.T, *runtimeFixture)) {
-		onRuntimes(t, name, rig.PlainLayout(), func(t *testing.T, f *runtimeFixture) {
-			rig.RequireFailedCheck(t, f.maintain("worker1", "break"), "new-pods")
-			test(t, f)
-		})
-	}
+	layout := rig.PlainLayout()
 
-	afterFailure("a second maintain repairs the node", func(t *testing.T, f *runtimeFixture) {
-		require.NoError(t, f.maintain("worker1", "repair"))
+	rig.Subtest(t, "a second maintain repairs the node", layout, func(t *testing.T, f *rig.Fixture) {
+		addRuntimeActions(f)
+		failProbe(f, "worker1")
+
+		require.NoError(t, maintain(f, "worker1", "repair"))
+
 		require.True(t, f.TakesPods("worker1"))
 	})
-	afterFailure("a waiver returns the node", func(t *testing.T, f *runtimeFixture) {
-		require.NoError(t, f.unlock("worker1", ncn.Waive("new-pods", rig.Reason)))
+
+	rig.Subtest(t, "a waiver returns the node", layout, func(t *testing.T, f *rig.Fixture) {
+		addRuntimeActions(f)
+		failProbe(f, "worker1")
+
+		require.NoError(t, unlock(f, "worker1", ncn.Waive("new-pods", rig.Reason)))
+
 		require.True(t, f.TakesPods("worker1"))
 	})
-	afterFailure("a reboot inherits the check", func(t *testing.T, f *runtimeFixture) {
+
+	rig.Subtest(t, "a reboot inherits the check", layout, func(t *testing.T, f *rig.Fixture) {
+		addRuntimeActions(f)
+		failProbe(f, "worker1")
+
 		rig.RequireFailedCheck(t, f.Reboot("worker1", ncn.Waive("daemonsets", rig.Reason)), "new-pods")
 	})
-	afterFailure("a job on another node does not unlock it", func(t *testing.T, f *runtimeFixture) {
-		require.Error(t, f.maintain("worker2", "break"))
-		require.Equal(t, []string{"worker1"}, f.changed)
+
+	rig.Subtest(t, "another node's job does not unlock it", layout, func(t *testing.T, f *rig.Fixture) {
+		changedNodes := addRuntimeActions(f)
+		failProbe(f, "worker1")
+
+		require.Error(t, maintain(f, "worker2", "break"))
+
+		require.Equal(t, []string{"worker1"}, changedNodes())
 		require.True(t, f.IsCordoned("worker1"))
 	})
-	afterFailure("a timer names the check, and goes on after a repair", func(t *testing.T, f *runtimeFixture) {
+
+	rig.Subtest(t, "a timer is blocked until the repair", layout, func(t *testing.T, f *rig.Fixture) {
+		addRuntimeActions(f)
+		failProbe(f, "worker1")
+
 		timer := ncn.Timer{Site: f.Site, Spec: ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"worker2"}}}
 
 		_, err := timer.Run(t.Context())
@@ -216,33 +252,41 @@ func TestAfterAFailedProbe(t *testing.T) {
 		require.NoError(t, err)
 		require.True(t, f.TakesPods("worker1"))
 	})
-	afterFailure("a program without the permission does not unlock it", func(t *testing.T, f *runtimeFixture) {
-		f.refusePods(lifecycle.Denied)
+
+	rig.Subtest(t, "no unlock without permission to probe", layout, func(t *testing.T, f *rig.Fixture) {
+		addRuntimeActions(f)
+		failProbe(f, "worker1")
+
+		refusePods(f, lifecycle.Denied)
 		for range 2 {
 			rig.RequireFailedCheck(t, ncn.Unlock(t.Context(), f.Elsewhere().Host("worker1")), "new-pods")
 		}
+
 		require.True(t, f.IsCordoned("worker1"))
 	})
 }
 
 func TestRefusedProbeWarnsInPreviewAndResult(t *testing.T) {
-	for name, prevent := range map[string]func(*runtimeFixture){
-		"RBAC":      func(f *runtimeFixture) { f.refusePods(lifecycle.Denied) },
-		"admission": func(f *runtimeFixture) { f.refusePods(lifecycle.Invalid) },
-		"no namespace": func(f *runtimeFixture) {
+	tests := map[string]func(*rig.Fixture){
+		"RBAC":      func(f *rig.Fixture) { refusePods(f, lifecycle.Denied) },
+		"admission": func(f *rig.Fixture) { refusePods(f, lifecycle.Invalid) },
+		"no namespace": func(f *rig.Fixture) {
 			f.Kubernetes().RemoveObjects(kube.ObjectQuery{Resource: "namespaces", Name: probeNamespace})
 		},
-	} {
-		onRuntimes(t, name, rig.PlainLayout(), func(t *testing.T, f *runtimeFixture) {
+	}
+
+	for name, prevent := range tests {
+		rig.Subtest(t, name, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+			addRuntimeActions(f)
 			f.Spec.Actions = []ncn.Use{{Name: "keep"}}
 			prevent(f)
 
 			preview, err := rig.ReadPreviewDetails(t.Context(), f.Site, f.NewSpec(ncn.OpMaintain, "worker1"))
 			require.NoError(t, err)
-			require.NoError(t, f.maintain("worker1", "keep", ncn.WithID("j")))
+			require.NoError(t, maintain(f, "worker1", "keep", ncn.WithID("j")))
 
 			require.NotEmpty(t, preview.Nodes[0].ProbeRefusal)
-			require.Equal(t, []string{"check-new-pods"}, f.listWarnings("j"))
+			require.Equal(t, []string{"check-new-pods"}, listWarnings(f, "j"))
 			require.True(t, f.TakesPods("worker1"))
 			require.Error(t, ncn.CheckProbePermissions(t.Context(), f.Site.Host("worker1")))
 		})
@@ -250,41 +294,48 @@ func TestRefusedProbeWarnsInPreviewAndResult(t *testing.T) {
 }
 
 func TestProbeThatIsPreventedOnlyAtRunTimeWarns(t *testing.T) {
-	for name, prevent := range map[string]func(*runtimeFixture){
-		"revoked permission": func(f *runtimeFixture) {
-			f.After("drain", func() { f.refusePods(lifecycle.Denied) })
+	tests := map[string]func(*rig.Fixture){
+		"revoked permission": func(f *rig.Fixture) {
+			f.After("drain", func() { refusePods(f, lifecycle.Denied) })
 		},
 		// The admission plugin PodNodeSelector can add a selector to every pod.
-		"injected node selector": func(f *runtimeFixture) { f.rejectProbes("NodeAffinity") },
-	} {
-		onRuntimes(t, name, rig.PlainLayout(), func(t *testing.T, f *runtimeFixture) {
+		"injected node selector": func(f *rig.Fixture) { rejectProbes(f, "NodeAffinity") },
+	}
+
+	for name, prevent := range tests {
+		rig.Subtest(t, name, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+			addRuntimeActions(f)
 			prevent(f)
 
-			require.NoError(t, f.maintain("worker1", "keep", ncn.WithID("j")))
+			require.NoError(t, maintain(f, "worker1", "keep", ncn.WithID("j")))
 
-			require.Equal(t, []string{"check-new-pods"}, f.listWarnings("j"))
+			require.Equal(t, []string{"check-new-pods"}, listWarnings(f, "j"))
 		})
 	}
 }
 
 func TestFullNodeIsExcusedOnlyIfItWasNotDrained(t *testing.T) {
-	for name, fill := range map[string]func(*runtimeFixture){
-		"pod limit": func(f *runtimeFixture) {
+	tests := map[string]func(*rig.Fixture){
+		"pod limit": func(f *rig.Fixture) {
 			f.Kubernetes().ChangeNode("worker1", func(n *kube.Node) { n.Capacity["pods"] = "2" })
 		},
-		"requests from a LimitRange": func(f *runtimeFixture) { f.rejectProbes("OutOfcpu") },
-	} {
-		onRuntimes(t, name+", not drained", rig.PlainLayout(), func(t *testing.T, f *runtimeFixture) {
+		"requests from a LimitRange": func(f *rig.Fixture) { rejectProbes(f, "OutOfcpu") },
+	}
+
+	for name, fill := range tests {
+		rig.Subtest(t, name+", not drained", rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+			addRuntimeActions(f)
 			fill(f)
 
-			require.NoError(t, f.maintain("worker1", "keep", ncn.NoDrain(), ncn.WithID("j")))
+			require.NoError(t, maintain(f, "worker1", "keep", ncn.NoDrain(), ncn.WithID("j")))
 
-			require.Contains(t, f.listWarnings("j"), "check-new-pods")
+			require.Contains(t, listWarnings(f, "j"), "check-new-pods")
 		})
-		onRuntimes(t, name+", drained", rig.PlainLayout(), func(t *testing.T, f *runtimeFixture) {
+		rig.Subtest(t, name+", drained", rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+			addRuntimeActions(f)
 			fill(f)
 
-			rig.RequireFailedCheck(t, f.maintain("worker1", "keep"), "new-pods")
+			rig.RequireFailedCheck(t, maintain(f, "worker1", "keep"), "new-pods")
 
 			require.True(t, f.IsCordoned("worker1"))
 		})
@@ -306,17 +357,20 @@ func TestOutageDuringARefusedProbeDoesNotCountAsAFailedProbe(t *testing.T) {
 
 func TestFaultsOfTheAPIDoNotExcuseABrokenRuntime(t *testing.T) {
 	creation := fakes.KubeCreatePod.On("worker1")
-	for name, inject := range map[string]func(*runtimeFixture){
-		"refused dry run":        func(f *runtimeFixture) { f.Fail(creation, lifecycle.Denied) },
-		"brief outage":           func(f *runtimeFixture) { f.Fail(creation.Times(3), lifecycle.Unavailable) },
-		"unreachable webhook":    func(f *runtimeFixture) { f.refusePods(lifecycle.Unavailable) },
-		"lost response":          func(f *runtimeFixture) { f.LoseReply(creation) },
-		"refusal of the 2nd pod": func(f *runtimeFixture) { f.Fail(creation.After(2), lifecycle.Denied) },
-	} {
-		onRuntimes(t, name, rig.PlainLayout(), func(t *testing.T, f *runtimeFixture) {
+	tests := map[string]func(*rig.Fixture){
+		"refused dry run":        func(f *rig.Fixture) { f.Fail(creation, lifecycle.Denied) },
+		"brief outage":           func(f *rig.Fixture) { f.Fail(creation.Times(3), lifecycle.Unavailable) },
+		"unreachable webhook":    func(f *rig.Fixture) { refusePods(f, lifecycle.Unavailable) },
+		"lost response":          func(f *rig.Fixture) { f.LoseReply(creation) },
+		"refusal of the 2nd pod": func(f *rig.Fixture) { f.Fail(creation.After(2), lifecycle.Denied) },
+	}
+
+	for name, inject := range tests {
+		rig.Subtest(t, name, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+			addRuntimeActions(f)
 			inject(f)
 
-			rig.RequireFailedCheck(t, f.maintain("worker1", "break"), "new-pods")
+			rig.RequireFailedCheck(t, maintain(f, "worker1", "break"), "new-pods")
 
 			require.Empty(t, f.UnfiredFaults())
 		})
@@ -324,8 +378,10 @@ func TestFaultsOfTheAPIDoNotExcuseABrokenRuntime(t *testing.T) {
 }
 
 func TestOnlyANodeThatReturnsToServiceIsProbed(t *testing.T) {
-	onRuntimes(t, "gates, previews and plain reboots", rig.PlainLayout(), func(t *testing.T, f *runtimeFixture) {
-		ctx, host := t.Context(), f.Site.Host("worker1")
+	rig.Subtest(t, "gates, previews and plain reboots", rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+		addRuntimeActions(f)
+		ctx := t.Context()
+		host := f.Site.Host("worker1")
 
 		require.NoError(t, ncn.CheckHealthy(ctx, host))
 		require.NoError(t, ncn.CheckSafeToDisrupt(ctx, host))
@@ -336,63 +392,78 @@ func TestOnlyANodeThatReturnsToServiceIsProbed(t *testing.T) {
 
 		require.NoError(t, err)
 		require.Empty(t, preview.Nodes[0].ProbeRefusal)
-		require.Zero(t, f.countCreatedPods())
+		require.Zero(t, countCreatedPods(f))
 	})
-	onRuntimes(t, "validate with a pending probe", rig.SmallestCSM(), func(t *testing.T, f *runtimeFixture) {
-		require.Error(t, f.maintain("ncn-w002", "break"))
-		before := f.countCreatedPods()
+
+	rig.Subtest(t, "validate with a pending probe", rig.SmallestCSM(), func(t *testing.T, f *rig.Fixture) {
+		addRuntimeActions(f)
+		require.Error(t, maintain(f, "ncn-w002", "break"))
+		before := countCreatedPods(f)
 
 		_ = f.Run(ncn.OpValidate, "ncn-w002") // its verdict on a locked node does not matter here
 
-		require.Equal(t, before, f.countCreatedPods())
+		require.Equal(t, before, countCreatedPods(f))
 	})
-	onRuntimes(t, "between waves", rig.PlainLayout(), func(t *testing.T, f *runtimeFixture) {
+
+	rig.Subtest(t, "between waves", rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+		addRuntimeActions(f)
 		f.Spec.Actions = []ncn.Use{{Name: "keep"}}
-		f.Spec.Policy.Canary, f.Spec.Policy.Waves.Soak = 1, lifecycle.Duration(10*time.Minute)
+		f.Spec.Policy.Canary = 1
+		f.Spec.Policy.Waves.Soak = lifecycle.Duration(10 * time.Minute)
 
 		require.NoError(t, f.Run(ncn.OpMaintain, "worker1", "worker2", "worker3"))
 
-		require.Equal(t, 3, f.countCreatedPods())
+		require.Equal(t, 3, countCreatedPods(f))
 	})
-	onRuntimes(t, "already back in service", rig.PlainLayout(), func(t *testing.T, f *runtimeFixture) {
+
+	rig.Subtest(t, "already back in service", rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+		addRuntimeActions(f)
 		repair := f.AddFailingCheck(ncn.NextNode, "worker1")
-		require.Error(t, f.maintain("worker1", "keep"))
+		require.Error(t, maintain(f, "worker1", "keep"))
 		repair()
 
-		require.NoError(t, f.unlock("worker1"))
+		require.NoError(t, unlock(f, "worker1"))
 
-		require.Equal(t, 1, f.countCreatedPods())
+		require.Equal(t, 1, countCreatedPods(f))
 	})
-	onRuntimes(t, "back in service, but requested", rig.PlainLayout(), func(t *testing.T, f *runtimeFixture) {
+
+	rig.Subtest(t, "back in service, but requested", rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+		addRuntimeActions(f)
 		repair := f.AddFailingCheck(ncn.NextNode, "worker1")
-		require.Error(t, f.maintain("worker1", "keep"))
+		require.Error(t, maintain(f, "worker1", "keep"))
 		repair()
 		request := ncn.Spec{Op: ncn.OpUnlock, Hosts: []string{"worker1"}, Checks: []ncn.Use{{Name: "new-pods"}}}
 
 		require.NoError(t, f.Jobs().Run(t.Context(), request))
 
-		require.Equal(t, 2, f.countCreatedPods())
+		require.Equal(t, 2, countCreatedPods(f))
 	})
-	onRuntimes(t, "waived", rig.PlainLayout(), func(t *testing.T, f *runtimeFixture) {
-		require.NoError(t, f.maintain("worker1", "break", ncn.Waive("new-pods", rig.Reason)))
 
-		require.Zero(t, f.countCreatedPods())
+	rig.Subtest(t, "waived", rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+		addRuntimeActions(f)
+
+		require.NoError(t, maintain(f, "worker1", "break", ncn.Waive("new-pods", rig.Reason)))
+
+		require.Zero(t, countCreatedPods(f))
 	})
 }
 
 func TestRebootsAndRebuildsCanRequestTheProbe(t *testing.T) {
 	for _, node := range []string{"worker2", "ncn-w002"} {
 		for _, op := range []ncn.Op{ncn.OpReboot, ncn.OpRebuild, ncn.OpUpgrade} {
-			onRuntimes(t, string(op)+" "+node, rig.LayoutWith(node), func(t *testing.T, f *runtimeFixture) {
+			rig.Subtest(t, string(op)+" "+node, rig.LayoutWith(node), func(t *testing.T, f *rig.Fixture) {
+				addRuntimeActions(f)
 				f.Spec = requestNewPods()
 
 				require.NoError(t, f.Run(op, node))
 
-				require.Equal(t, 1, f.countCreatedPods())
+				require.Equal(t, 1, countCreatedPods(f))
 			})
 		}
 	}
-	onRuntimes(t, "where it cannot run", rig.SmallestCSM(), func(t *testing.T, f *runtimeFixture) {
+
+	rig.Subtest(t, "where it cannot run", rig.SmallestCSM(), func(t *testing.T, f *rig.Fixture) {
+		addRuntimeActions(f)
 		f.Spec = requestNewPods()
 
 		require.ErrorIs(t, f.Run(ncn.OpValidate, "ncn-w002"), lifecycle.Invalid)
@@ -406,7 +477,7 @@ func TestProbeIsPostponedForPodsThatNeedTheUncordon(t *testing.T) {
 		Kind: "StatefulSet", Namespace: "network", Name: "ipam", Replicas: 1, On: []string{"worker1"}, Pinned: true,
 	}
 	onlyWorker := fakes.Layout{Kubeadm: true, Masters: 1, Workers: 1}
-	for name, c := range map[string]struct {
+	tests := map[string]struct {
 		layout                             fakes.Layout
 		hasPinnedPod, recovers, isCordoned bool
 	}{
@@ -414,48 +485,58 @@ func TestProbeIsPostponedForPodsThatNeedTheUncordon(t *testing.T) {
 		"pinned pod, broken runtime":    {layout: rig.PlainLayout(), hasPinnedPod: true, isCordoned: true},
 		"no other node":                 {layout: onlyWorker, recovers: true},
 		"no other node, broken runtime": {layout: onlyWorker},
-	} {
-		onRuntimes(t, name, c.layout, func(t *testing.T, f *runtimeFixture) {
-			if c.hasPinnedPod {
+	}
+
+	for name, tt := range tests {
+		rig.Subtest(t, name, tt.layout, func(t *testing.T, f *rig.Fixture) {
+			addRuntimeActions(f)
+			if tt.hasPinnedPod {
 				f.Kubernetes().AddWorkload(pinned)
 			}
-			if c.recovers {
+			if tt.recovers {
 				f.After("uncordon", func() { f.Kubernetes().RepairRuntime("worker1") })
 			}
 
-			err := f.maintain("worker1", "break")
+			err := maintain(f, "worker1", "break")
 
-			if c.recovers {
+			if tt.recovers {
 				require.NoError(t, err)
 			} else {
 				rig.RequireFailedCheck(t, err, "new-pods")
 			}
-			require.Equal(t, c.isCordoned, f.IsCordoned("worker1"))
-			require.Equal(t, c.recovers, f.unlock("worker1") == nil, "an unlock repeats a failed probe")
+			require.Equal(t, tt.isCordoned, f.IsCordoned("worker1"))
+			require.Equal(t, tt.recovers, unlock(f, "worker1") == nil, "an unlock repeats a failed probe")
 		})
 	}
 }
 
 func TestLeftoverProbeBlocksNothingAndIsRemoved(t *testing.T) {
-	afterKill := func(name string, test func(*testing.T, *runtimeFixture)) {
-		onRuntimes(t, name, rig.PlainLayout(), func(t *testing.T, f *runtimeFixture) {
-			f.killDuringProbe("worker1", "keep")
-			test(t, f)
-		})
-	}
+	layout := rig.PlainLayout()
 
-	afterKill("continue", func(t *testing.T, f *runtimeFixture) {
+	rig.Subtest(t, "continue", layout, func(t *testing.T, f *rig.Fixture) {
+		addRuntimeActions(f)
+		killDuringProbe(f, "worker1", "keep")
+
 		require.NoError(t, f.Jobs().Execute(t.Context(), "j"))
 	})
-	afterKill("its old result does not count", func(t *testing.T, f *runtimeFixture) {
+
+	rig.Subtest(t, "its old result does not count", layout, func(t *testing.T, f *rig.Fixture) {
+		addRuntimeActions(f)
+		killDuringProbe(f, "worker1", "keep")
+
 		f.Kubernetes().BreakRuntime("worker1")
 		rig.RequireFailedCheck(t, f.Jobs().Execute(t.Context(), "j"), "new-pods")
 	})
-	afterKill("cancel", func(t *testing.T, f *runtimeFixture) {
+
+	rig.Subtest(t, "cancel", layout, func(t *testing.T, f *rig.Fixture) {
+		addRuntimeActions(f)
+		killDuringProbe(f, "worker1", "keep")
+
 		require.NoError(t, f.Jobs().Cancel(t.Context(), "j", rig.Reason))
 		require.ErrorIs(t, f.Jobs().Execute(t.Context(), "j"), lifecycle.Canceled)
 	})
-	for name, op := range map[string]func(context.Context, ncn.Host) error{
+
+	tests := map[string]func(context.Context, ncn.Host) error{
 		"reboot": func(ctx context.Context, h ncn.Host) error { return ncn.Reboot(ctx, h) },
 		"waived unlock": func(ctx context.Context, h ncn.Host) error {
 			return ncn.Unlock(ctx, h, ncn.Waive("new-pods", rig.Reason))
@@ -463,30 +544,38 @@ func TestLeftoverProbeBlocksNothingAndIsRemoved(t *testing.T) {
 		"forced unlock": func(ctx context.Context, h ncn.Host) error {
 			return ncn.Unlock(ctx, h, ncn.Force(rig.Reason))
 		},
-	} {
-		afterKill(name+" with another journal", func(t *testing.T, f *runtimeFixture) {
+	}
+
+	for name, op := range tests {
+		rig.Subtest(t, name+" with another journal", layout, func(t *testing.T, f *rig.Fixture) {
+			addRuntimeActions(f)
+			killDuringProbe(f, "worker1", "keep")
+
 			f.Wait(time.Hour)
 			require.NoError(t, op(t.Context(), f.Elsewhere().Host("worker1")))
 		})
 	}
 
 	for _, op := range []ncn.Op{ncn.OpDrain, ncn.OpReboot, ncn.OpRebuild} {
-		onRuntimes(t, string(op)+" after a failed deletion", rig.PlainLayout(), func(t *testing.T, f *runtimeFixture) {
+		rig.Subtest(t, string(op)+" after a failed deletion", rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+			addRuntimeActions(f)
 			f.Fail(fakes.KubeDeletePod.On("worker1").Times(2), lifecycle.Unavailable)
-			require.NoError(t, f.maintain("worker1", "keep", ncn.WithID("j")))
-			require.Equal(t, []string{"final-probe"}, f.listWarnings("j"))
+			require.NoError(t, maintain(f, "worker1", "keep", ncn.WithID("j")))
+			require.Equal(t, []string{"final-probe"}, listWarnings(f, "j"))
 
 			require.NoError(t, f.Run(op, "worker1"))
 		})
 	}
-	onRuntimes(t, "power off after a newer cordon", rig.PlainLayout(), func(t *testing.T, f *runtimeFixture) {
+
+	rig.Subtest(t, "power off after a newer cordon", rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+		addRuntimeActions(f)
 		f.Fail(fakes.KubeDeletePod.On("master2").Times(2), lifecycle.Unavailable)
-		require.NoError(t, f.maintain("master2", "keep"))
+		require.NoError(t, maintain(f, "master2", "keep"))
 		f.Wait(time.Minute)
 		f.Kubernetes().Cordon("master2", "an administrator")
 
 		f.RunAll("master2", ncn.OpPowerCycle)
 
-		f.Kubernetes().RemovePod(f.listProbes()[0].Ref())
+		f.Kubernetes().RemovePod(listProbes(f)[0].Ref())
 	})
 }

@@ -18,37 +18,46 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/ncn/csm"
-	"github.com/ncnkit/lifecycle/power"
 )
 
 // reinstalledCFS changes what CFS reports of a machine that was reinstalled.
 type reinstalledCFS struct {
 	csm.Configuration
-	m      *fakes.Machine
-	change func(*csm.Component)
+	machine *fakes.Machine
+	change  func(*csm.Component)
 }
 
 func (rc reinstalledCFS) Component(ctx context.Context, xname string) (csm.Component, error) {
 	c, err := rc.Configuration.Component(ctx, xname)
-	if err == nil && xname == rc.m.XName() && rc.m.Generation() > 1 {
+	if err == nil && xname == rc.machine.XName() && rc.machine.Generation() > 1 {
 		rc.change(&c)
 	}
 	return c, err
 }
 
 func TestSlowConfiguration(t *testing.T) {
-	for limit, want := range map[time.Duration]lifecycle.Kind{0: "", 10 * time.Minute: lifecycle.Incomplete} {
-		rig.Run(t, rig.CSM(fakes.CSM16), func(t *testing.T, f *rig.Fixture) {
+	tests := map[string]struct {
+		timeout time.Duration
+		want    lifecycle.Kind
+	}{
+		"the default timeout is enough": {},
+		"a short timeout expires":       {timeout: 10 * time.Minute, want: lifecycle.Incomplete},
+	}
+
+	for name, tt := range tests {
+		rig.Subtest(t, name, rig.CSM(fakes.CSM16), func(t *testing.T, f *rig.Fixture) {
 			until := time.Now().Add(time.Hour)
-			f.Site.Timeouts.Configuration = limit
+			f.Site.Timeouts.Configuration = tt.timeout
 			useCFS(f.Cluster, f.Site, reinstalledCFS{f.CFS(), f.Machine("ncn-w002"), func(c *csm.Component) {
 				if time.Now().Before(until) {
 					c.Status = csm.Configuring
 				}
 			}})
+
 			err := ncn.Rebuild(t.Context(), f.Site.Host("ncn-w002"), ncn.Worker)
-			require.Equal(t, want, lifecycle.KindOf(err))
-			if want != "" {
+
+			require.Equal(t, tt.want, lifecycle.KindOf(err))
+			if tt.want != "" {
 				require.ErrorIs(t, err, lifecycle.Timeout)
 			}
 		})
@@ -63,9 +72,11 @@ func failConfiguration(cluster *fakes.Cluster, s *ncn.Site, node string) {
 
 func TestFailedConfigurationOfAStorageNodeIsReported(t *testing.T) {
 	for _, node := range []string{"ncn-s002", "ncn-m002"} {
-		rig.Run(t, rig.CSM(fakes.CSM16), func(t *testing.T, f *rig.Fixture) {
+		rig.Subtest(t, node, rig.CSM(fakes.CSM16), func(t *testing.T, f *rig.Fixture) {
 			failConfiguration(f.Cluster, f.Site, node)
+
 			require.ErrorIs(t, ncn.Rebuild(t.Context(), f.Site.Host(node), rig.RoleByName(node)), lifecycle.Incomplete)
+
 			require.Equal(t, 2, f.Machine(node).Generation())
 		})
 	}
@@ -74,62 +85,85 @@ func TestFailedConfigurationOfAStorageNodeIsReported(t *testing.T) {
 func TestSiteLimitsTheWaitForABoot(t *testing.T) {
 	rig.Run(t, rig.CSM(fakes.CSM16), func(t *testing.T, f *rig.Fixture) {
 		f.Site.Timeouts.Boot = time.Minute // the firmware takes 90 s
-		require.NoError(
-			t,
-			ncn.Reboot(t.Context(), f.Site.Host("ncn-w001"), ncn.Spec{BootTimeout: lifecycle.Duration(time.Hour)}),
-		)
+		longerTimeout := ncn.Spec{BootTimeout: lifecycle.Duration(time.Hour)}
+
+		require.NoError(t, ncn.Reboot(t.Context(), f.Site.Host("ncn-w001"), longerTimeout))
 		require.ErrorIs(t, ncn.Reboot(t.Context(), f.Site.Host("ncn-w001")), lifecycle.Timeout)
 	})
 }
 
 func TestWaiverLetsARunPassAFailedCheck(t *testing.T) {
-	for check, c := range map[string]struct {
+	tests := map[string]struct {
 		node   string
 		op     ncn.Op
 		breaks func(cluster *fakes.Cluster, s *ncn.Site)
 	}{
-		"ceph-health": {"ncn-s002", ncn.OpRebuild, func(cluster *fakes.Cluster, _ *ncn.Site) { fakeaccess.ClusterOf(cluster).ReportCephCrash() }},
+		"ceph-health": {
+			node:   "ncn-s002",
+			op:     ncn.OpRebuild,
+			breaks: func(cluster *fakes.Cluster, _ *ncn.Site) { fakeaccess.ClusterOf(cluster).ReportCephCrash() },
+		},
 		"configured": {
-			"ncn-w002", ncn.OpRebuild, func(cluster *fakes.Cluster, s *ncn.Site) { failConfiguration(cluster, s, "ncn-w002") },
+			node:   "ncn-w002",
+			op:     ncn.OpRebuild,
+			breaks: func(cluster *fakes.Cluster, s *ncn.Site) { failConfiguration(cluster, s, "ncn-w002") },
 		},
 		"test:clock-skew": {
-			"ncn-w002", ncn.OpReboot, func(cluster *fakes.Cluster, _ *ncn.Site) { cluster.FailGossTest("ncn-w002", "clock-skew") },
+			node:   "ncn-w002",
+			op:     ncn.OpReboot,
+			breaks: func(cluster *fakes.Cluster, _ *ncn.Site) { cluster.FailGossTest("ncn-w002", "clock-skew") },
 		},
-		"nexus-images": {"ncn-w002", ncn.OpRebuild, func(cluster *fakes.Cluster, _ *ncn.Site) {
-			fakeaccess.ClusterOf(cluster).FailImagePull("registry.local/csm-docker/busybox:1.34")
-		}},
-		"postgres": {"ncn-w002", ncn.OpRebuild, func(cluster *fakes.Cluster, _ *ncn.Site) {
-			require.NoError(t, cluster.Kubernetes().SetObject(
-				kube.Object{JSON: json.RawMessage(`{"apiVersion": "acid.zalan.do/v1",
+		"nexus-images": {
+			node: "ncn-w002",
+			op:   ncn.OpRebuild,
+			breaks: func(cluster *fakes.Cluster, _ *ncn.Site) {
+				fakeaccess.ClusterOf(cluster).FailImagePull("registry.local/csm-docker/busybox:1.34")
+			},
+		},
+		"postgres": {
+			node: "ncn-w002",
+			op:   ncn.OpRebuild,
+			breaks: func(cluster *fakes.Cluster, _ *ncn.Site) {
+				require.NoError(t, cluster.Kubernetes().SetObject(
+					kube.Object{JSON: json.RawMessage(`{"apiVersion": "acid.zalan.do/v1",
 				"kind": "postgresql", "metadata": {"namespace": "services", "name": "lost"}, "spec": {"numberOfInstances": 3}}`)}))
-		}},
-		"health": {"ncn-w002", ncn.OpReboot, func(cluster *fakes.Cluster, s *ncn.Site) {
-			s.Checks = []ncn.Check{{Name: "health", Script: "false"}}
-			cluster.HandleCommand("check.health", func(*fakes.Machine, []string, io.Reader, io.Writer, io.Writer) error {
-				return errors.New("unhealthy")
-			})
-		}},
-	} {
-		for _, waiver := range []ncn.Option{nil, ncn.Waive(check, "known, ticket 7")} {
-			t.Run(check, func(t *testing.T) {
-				rig.Run(t, rig.CSM(fakes.CSM16), func(t *testing.T, f *rig.Fixture) {
-					f.Site.Timeouts = ncn.Timeouts{
-						Services:   3 * time.Minute,
-						Validation: time.Minute,
-						Boot:       6 * time.Minute,
-					}
-					c.breaks(f.Cluster, f.Site)
-					p, err := rig.PlanHost(t.Context(), f.Site.Host(c.node), c.op, rig.RoleByName(c.node), waiver)
-					require.NoError(t, err)
-					if err = rig.RunPlan(t.Context(), f.Site, p); waiver == nil {
-						require.Error(t, err)
-						return
-					}
-					require.NoError(t, err)
-					records, err := f.Site.Journal.Records(t.Context(), p.ID)
-					require.NoError(t, err)
-					require.Contains(t, string(records[0].Plan.Args), "known, ticket 7")
-				})
+			},
+		},
+		"health": {
+			node: "ncn-w002",
+			op:   ncn.OpReboot,
+			breaks: func(cluster *fakes.Cluster, s *ncn.Site) {
+				s.Checks = []ncn.Check{{Name: "health", Script: "false"}}
+				fail := func(*fakes.Machine, []string, io.Reader, io.Writer, io.Writer) error {
+					return errors.New("unhealthy")
+				}
+				cluster.HandleCommand("check.health", fail)
+			},
+		},
+	}
+
+	for check, tt := range tests {
+		for name, waiver := range map[string]ncn.Option{"not waived": nil, "waived": ncn.Waive(check, "known, ticket 7")} {
+			rig.Subtest(t, check+", "+name, rig.CSM(fakes.CSM16), func(t *testing.T, f *rig.Fixture) {
+				f.Site.Timeouts = ncn.Timeouts{
+					Services:   3 * time.Minute,
+					Validation: time.Minute,
+					Boot:       6 * time.Minute,
+				}
+				tt.breaks(f.Cluster, f.Site)
+				p, err := rig.PlanHost(t.Context(), f.Site.Host(tt.node), tt.op, rig.RoleByName(tt.node), waiver)
+				require.NoError(t, err)
+
+				err = rig.RunPlan(t.Context(), f.Site, p)
+
+				if waiver == nil {
+					require.Error(t, err)
+					return
+				}
+				require.NoError(t, err)
+				records, err := f.Site.Journal.Records(t.Context(), p.ID)
+				require.NoError(t, err)
+				require.Contains(t, string(records[0].Plan.Args), "known, ticket 7")
 			})
 		}
 	}
@@ -138,16 +172,18 @@ func TestWaiverLetsARunPassAFailedCheck(t *testing.T) {
 func TestSafetyChecksCannotBeWaived(t *testing.T) {
 	rig.Run(t, rig.CSM(fakes.CSM16), func(t *testing.T, f *rig.Fixture) {
 		h := f.Site.Host("ncn-s002")
-		for _, check := range []string{
+		checks := []string{
 			"identify", "wipe", "wait-capacity", "safe-to-stop", "etcd-pods", "backup", "test:", "",
-		} {
+		}
+
+		for _, check := range checks {
 			require.ErrorIs(t, ncn.Rebuild(t.Context(), h, ncn.Storage, ncn.Waive(check, "haste")),
 				lifecycle.Invalid, check)
 		}
 		require.ErrorIs(t, ncn.Rebuild(t.Context(), h, ncn.Storage, ncn.Waive("ceph-health", " ")), lifecycle.Invalid)
 
-		bmc := power.BMC{Host: f.Machine("ncn-s003").BMC()}
-		require.NoError(t, power.TurnOff(fakes.AllowUnsafe(t.Context()), f.Power(), bmc))
+		// A waiver for Ceph's health does not allow a second storage node to go down.
+		rig.TurnOff(t, f.Cluster, "ncn-s003")
 		require.Error(t, ncn.Rebuild(t.Context(), h, ncn.Storage, ncn.Waive("ceph-health", "haste")))
 		require.True(t, fakeaccess.MachineOf(f.Machine("ncn-s002")).RunsCeph())
 	})
@@ -155,13 +191,14 @@ func TestSafetyChecksCannotBeWaived(t *testing.T) {
 
 func TestRebuildOutlastsAnOutageAfterTheErasing(t *testing.T) {
 	for _, service := range []string{"bss.", "kube.", "etcd.", "store.", "cfs."} {
-		t.Run(service, func(t *testing.T) {
-			rig.Run(t, rig.CSM(fakes.CSM16), func(t *testing.T, f *rig.Fixture) {
-				f.Site.Timeouts.Configuration, f.Site.PollInterval = 10*time.Minute, 20*time.Second
-				rig.StartOutageAfterWipe(f.Cluster, service, 2*time.Hour)
-				require.NoError(t, ncn.Rebuild(t.Context(), f.Site.Host("ncn-m002"), ncn.Master))
-				require.Equal(t, 2, f.Machine("ncn-m002").Generation())
-			})
+		rig.Subtest(t, service, rig.CSM(fakes.CSM16), func(t *testing.T, f *rig.Fixture) {
+			f.Site.Timeouts.Configuration = 10 * time.Minute
+			f.Site.PollInterval = 20 * time.Second
+			rig.StartOutageAfterWipe(f.Cluster, service, 2*time.Hour)
+
+			require.NoError(t, ncn.Rebuild(t.Context(), f.Site.Host("ncn-m002"), ncn.Master))
+
+			require.Equal(t, 2, f.Machine("ncn-m002").Generation())
 		})
 	}
 }
@@ -172,6 +209,7 @@ func TestLongOutageLeavesTheRunOpen(t *testing.T) {
 		rig.StartOutageAfterWipe(f.Cluster, "bss.", 3*time.Hour)
 		p, err := rig.PlanHost(t.Context(), f.Site.Host("ncn-w002"), ncn.OpRebuild, ncn.Worker)
 		require.NoError(t, err)
+
 		err = rig.RunPlan(t.Context(), f.Site, p)
 		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err))
 		require.ErrorContains(t, err, "the installer")
@@ -183,7 +221,7 @@ func TestLongOutageLeavesTheRunOpen(t *testing.T) {
 
 func TestSiteCommandsSurroundTheDisruption(t *testing.T) {
 	rig.Run(t, rig.CSM(fakes.CSM16), func(t *testing.T, f *rig.Fixture) {
-		var seen []string
+		var seen []string // where the script ran, for which node, and that node's generation
 		for _, name := range []string{"action.first", "action.last"} {
 			f.HandleCommand(name, func(on *fakes.Machine, args []string, _ io.Reader, _, _ io.Writer) error {
 				seen = append(seen, fmt.Sprint(on.Name(), " ", args[0], " ", f.Machine(args[0]).Generation()))
@@ -195,10 +233,12 @@ func TestSiteCommandsSurroundTheDisruption(t *testing.T) {
 			rig.AlwaysAction("last", ncn.Booted, ncn.Script{Run: "true", On: "ncn-m001"}),
 		}
 		f.Site.Actions[1].Roles = []lifecycle.Role{lifecycle.Worker}
+
 		require.NoError(t, ncn.Rebuild(t.Context(), f.Site.Host("ncn-w002"), ncn.Worker))
 		require.NoError(t, ncn.Reboot(t.Context(), f.Site.Host("ncn-s002")))
 		require.Equal(t, []string{"ncn-w002 ncn-w002 1", "ncn-m001 ncn-w002 2", "ncn-s002 ncn-s002 1"}, seen)
 
+		// A script that fails, or whose node is unknown, prevents the reboot.
 		boot := f.Machine("ncn-w001").BootID()
 		f.Site.Actions[0].Name = "not-installed"
 		require.ErrorAs(t, ncn.Reboot(t.Context(), f.Site.Host("ncn-w001")), new(*lifecycle.ExitError))
