@@ -11,7 +11,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// A drain gives up on a pod that takes a day to stop, so the pod's workload lacks a member.
+// A drain gives up on a pod that takes a day to stop, so the pod's workload is missing a replica.
 func TestLockOfAnAbandonedDrainHasAPendingWorkloadCheck(t *testing.T) {
 	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
 		time.Sleep(time.Hour)

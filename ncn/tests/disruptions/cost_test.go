@@ -32,8 +32,8 @@ func (s *slowWriter) UpdateObject(ctx context.Context, q kube.ObjectQuery, manif
 
 func TestNodesOfOneJobRarelyConflictOverTheLockTable(t *testing.T) {
 	const width = 12
-	layout, workers := withWorkers(2 * width)
-	rig.Run(t, layout, func(t *testing.T, f *rig.Fixture) {
+	workers := workerNames(2 * width)
+	rig.Run(t, withWorkers(len(workers)), func(t *testing.T, f *rig.Fixture) {
 		api := &slowWriter{API: f.Site.Kube}
 		f.Site.Kube = api
 

@@ -23,6 +23,7 @@ func drain(f *rig.Fixture, node string, opts ...ncn.Option) error {
 	return ncn.Drain(f.T.Context(), f.Site.Host(node), opts...)
 }
 
+// stopKubelets stops the kubelets, and waits until their nodes are NotReady.
 func stopKubelets(f *rig.Fixture, nodes ...string) {
 	for _, node := range nodes {
 		f.Kubernetes().StopKubelet(node)
@@ -31,12 +32,12 @@ func stopKubelets(f *rig.Fixture, nodes ...string) {
 }
 
 func TestParallelDrainsKeepTheLimit(t *testing.T) {
-	layout, workers := withWorkers(6)
+	workers := workerNames(6)
 	for name, limit := range map[string]int{"one": 1, "three": 3} {
-		rig.Subtest(t, name, layout, func(t *testing.T, f *rig.Fixture) {
+		rig.Subtest(t, name, withWorkers(len(workers)), func(t *testing.T, f *rig.Fixture) {
 			f.Site.Limits.MaxUnavailable = limit
 
-			err := callEach(workers[:5], 0, func(node string) error {
+			err := callEach(workers[:5], allAtOnce, func(node string) error {
 				return ncn.Drain(t.Context(), f.Elsewhere().Host(node))
 			})
 
@@ -51,9 +52,9 @@ func TestParallelDrainsKeepTheLimit(t *testing.T) {
 }
 
 func TestParallelDrainsTakeTurnsIfEachIsUncordoned(t *testing.T) {
-	layout, workers := withWorkers(4)
-	rig.Subtest(t, "drain", layout, func(t *testing.T, f *rig.Fixture) {
-		require.NoError(t, callEach(workers, 0, func(node string) error {
+	workers := workerNames(4)
+	rig.Run(t, withWorkers(len(workers)), func(t *testing.T, f *rig.Fixture) {
+		require.NoError(t, callEach(workers, allAtOnce, func(node string) error {
 			if err := drain(f, node); err != nil {
 				return err
 			}
@@ -67,9 +68,8 @@ func TestParallelDrainsTakeTurnsIfEachIsUncordoned(t *testing.T) {
 }
 
 func TestDrainedNodeCountsUntilItsCordonIsGone(t *testing.T) {
-	layout, _ := withWorkers(4)
 	uncordon := func(f *rig.Fixture) { f.RunAll("worker1", ncn.OpUncordon) }
-	for name, end := range map[string]func(*rig.Fixture){
+	tests := map[string]func(*rig.Fixture){
 		"uncordon": uncordon,
 		"kubectl":  func(f *rig.Fixture) { f.Kubernetes().Uncordon("worker1") },
 		"deleted":  func(f *rig.Fixture) { f.Machine("worker1").Crash(); f.Kubernetes().RemoveNode("worker1") },
@@ -78,8 +78,10 @@ func TestDrainedNodeCountsUntilItsCordonIsGone(t *testing.T) {
 			uncordon(f)
 			f.Kubernetes().Cordon("worker1", "operator")
 		},
-	} {
-		rig.Subtest(t, name, layout, func(t *testing.T, f *rig.Fixture) {
+	}
+
+	for name, end := range tests {
+		rig.Subtest(t, name, withWorkers(4), func(t *testing.T, f *rig.Fixture) {
 			require.NoError(t, drain(f, "worker1"))
 			require.NoError(t, f.Reboot("worker1"), "keeps the cordon")
 			preview, _ := f.Jobs().Preview(t.Context(), f.NewSpec(ncn.OpReboot, "worker2"))
@@ -97,8 +99,7 @@ func TestDrainedNodeCountsUntilItsCordonIsGone(t *testing.T) {
 }
 
 func TestDrainOfACordonedNodeCounts(t *testing.T) {
-	layout, _ := withWorkers(4)
-	rig.Subtest(t, "drain", layout, func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, withWorkers(4), func(t *testing.T, f *rig.Fixture) {
 		f.Kubernetes().Cordon("worker1", "operator")
 		require.NoError(t, drain(f, "worker1"))
 
@@ -110,9 +111,8 @@ func TestDrainOfACordonedNodeCounts(t *testing.T) {
 }
 
 func TestDrainedNodeNeedsNoFurtherSlot(t *testing.T) {
-	layout, _ := withWorkers(4)
 	two := ncn.Spec{Policy: rollout.Policy{MaxUnavailable: rollout.IntOrPercent{Count: 2}}}
-	for name, occupy := range map[string]func(*rig.Fixture){
+	tests := map[string]func(*rig.Fixture){
 		"beside a drained node": func(f *rig.Fixture) { require.NoError(f.T, drain(f, "worker2", two)) },
 		"beside a failed node": func(f *rig.Fixture) {
 			f.AddFailingCheck(ncn.Return, "worker2")
@@ -126,8 +126,10 @@ func TestDrainedNodeNeedsNoFurtherSlot(t *testing.T) {
 			go func() { _ = ncn.Maintain(f.T.Context(), f.Site.Host("worker2"), hang, two) }()
 			f.Wait(time.Minute)
 		},
-	} {
-		rig.Subtest(t, name, layout, func(t *testing.T, f *rig.Fixture) {
+	}
+
+	for name, occupy := range tests {
+		rig.Subtest(t, name, withWorkers(4), func(t *testing.T, f *rig.Fixture) {
 			f.Site.Limits.DisruptionDeadline = time.Minute
 			require.NoError(t, drain(f, "worker1"))
 			occupy(f)
@@ -140,22 +142,23 @@ func TestDrainedNodeNeedsNoFurtherSlot(t *testing.T) {
 }
 
 func TestDrainedNodeDoesNotBlockARepair(t *testing.T) {
-	layout, _ := withWorkers(2)
 	crash := func(f *rig.Fixture, node string) {
 		f.Machine(node).Crash()
 		f.Wait(6 * time.Minute)
 	}
 	stop := func(f *rig.Fixture, node string) { stopKubelets(f, node) }
-	for name, tt := range map[string]struct {
+	tests := map[string]struct {
 		drained, broken string
 		breakNode       func(*rig.Fixture, string)
 	}{
-		"NotReady worker":             {"worker1", "worker2", stop},
-		"dead worker":                 {"worker1", "worker2", crash},
-		"NotReady master":             {"worker1", "master2", stop},
-		"dead master beside a master": {"master1", "master2", crash},
-	} {
-		rig.Subtest(t, name, layout, func(t *testing.T, f *rig.Fixture) {
+		"NotReady worker":             {drained: "worker1", broken: "worker2", breakNode: stop},
+		"dead worker":                 {drained: "worker1", broken: "worker2", breakNode: crash},
+		"NotReady master":             {drained: "worker1", broken: "master2", breakNode: stop},
+		"dead master beside a master": {drained: "master1", broken: "master2", breakNode: crash},
+	}
+
+	for name, tt := range tests {
+		rig.Subtest(t, name, withWorkers(2), func(t *testing.T, f *rig.Fixture) {
 			require.NoError(t, drain(f, tt.drained))
 			tt.breakNode(f, tt.broken)
 
@@ -165,42 +168,39 @@ func TestDrainedNodeDoesNotBlockARepair(t *testing.T) {
 }
 
 func TestWorkersThatAreOnlyNotReadyTakeTurns(t *testing.T) {
-	layout, workers := withWorkers(4)
+	workers := workerNames(4)
 	for name, call := range map[string]rig.Operation{"reboot": ncn.Reboot, "rebuild": ncn.Rebuild} {
-		rig.Subtest(t, name, layout, func(t *testing.T, f *rig.Fixture) {
+		rig.Subtest(t, name, withWorkers(len(workers)), func(t *testing.T, f *rig.Fixture) {
 			stopKubelets(f, workers...)
 
-			require.Equal(t, 1, f.MostDown(workers, func() {
-				require.NoError(t, callEach(workers, 0, func(node string) error {
+			mostDown := f.MostDown(workers, func() {
+				require.NoError(t, callEach(workers, allAtOnce, func(node string) error {
 					return call(t.Context(), f.Site.Host(node), ncn.Worker)
 				}))
-			}))
+			})
+
+			require.Equal(t, 1, mostDown)
 		})
 	}
 }
 
 func TestNotReadyWorkersAreWipedOneAtATime(t *testing.T) {
-	rig.Subtest(
-		t,
-		"wipe",
-		fakes.Layout{Masters: 3, Workers: 5, Storage: 3},
-		func(t *testing.T, f *rig.Fixture) {
-			for _, node := range []string{"ncn-w001", "ncn-w002"} { // no pod can end without a kubelet
-				require.NoError(t, kube.Drain(t.Context(), f.Kube(), node))
-			}
-			stopKubelets(f, "ncn-w001", "ncn-w002")
-			f.RunAll("ncn-w001", ncn.OpDrain)
-			f.RunAll("ncn-w002", ncn.OpDrain)
-			f.RunAll("ncn-w001", ncn.OpWipe)
+	layout := fakes.Layout{Masters: 3, Workers: 5, Storage: 3}
+	rig.Run(t, layout, func(t *testing.T, f *rig.Fixture) {
+		for _, node := range []string{"ncn-w001", "ncn-w002"} { // no pod can end without a kubelet
+			require.NoError(t, kube.Drain(t.Context(), f.Kube(), node))
+		}
+		stopKubelets(f, "ncn-w001", "ncn-w002")
+		f.RunAll("ncn-w001", ncn.OpDrain)
+		f.RunAll("ncn-w002", ncn.OpDrain)
+		f.RunAll("ncn-w001", ncn.OpWipe)
 
-			require.ErrorAs(t, f.Run(ncn.OpWipe, "ncn-w002"), new(*ncn.DisruptionLimitError))
-		},
-	)
+		require.ErrorAs(t, f.Run(ncn.OpWipe, "ncn-w002"), new(*ncn.DisruptionLimitError))
+	})
 }
 
 func TestFailedRepairDoesNotBlockANotReadyWorker(t *testing.T) {
-	layout, _ := withWorkers(4)
-	rig.Subtest(t, "reboot", layout, func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, withWorkers(4), func(t *testing.T, f *rig.Fixture) {
 		stopKubelets(f, "worker1", "worker2")
 		f.AddFailingCheck(ncn.Return, "worker1")
 		require.Error(t, f.Reboot("worker1"))
@@ -212,8 +212,7 @@ func TestFailedRepairDoesNotBlockANotReadyWorker(t *testing.T) {
 }
 
 func TestBriefAPIOutageDoesNotCostANotReadyWorkerItsRepair(t *testing.T) {
-	layout, _ := withWorkers(4)
-	rig.Subtest(t, "reboot", layout, func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, withWorkers(4), func(t *testing.T, f *rig.Fixture) {
 		require.NoError(t, drain(f, "worker1"))
 		stopKubelets(f, "worker2")
 		began := time.Now()
@@ -229,18 +228,19 @@ func TestBriefAPIOutageDoesNotCostANotReadyWorkerItsRepair(t *testing.T) {
 }
 
 func TestPolicyWithoutEffectChangesNothing(t *testing.T) {
-	layout, _ := withWorkers(4)
-	for name, tt := range map[string]struct {
+	tests := map[string]struct {
 		policy  rollout.Policy
 		reboots bool
 	}{
-		"none":           {rollout.Policy{}, true},
-		"MaxConcurrent":  {rollout.Policy{MaxConcurrent: 1}, true},
-		"NotBefore":      {rollout.Policy{NotBefore: time.Unix(1, 0)}, true},
-		"Canary":         {rollout.Policy{Canary: 1}, true},
-		"MaxUnavailable": {oneAtATime(), false},
-	} {
-		rig.Subtest(t, name, layout, func(t *testing.T, f *rig.Fixture) {
+		"none":           {policy: rollout.Policy{}, reboots: true},
+		"MaxConcurrent":  {policy: rollout.Policy{MaxConcurrent: 1}, reboots: true},
+		"NotBefore":      {policy: rollout.Policy{NotBefore: time.Unix(1, 0)}, reboots: true},
+		"Canary":         {policy: rollout.Policy{Canary: 1}, reboots: true},
+		"MaxUnavailable": {policy: oneAtATime()},
+	}
+
+	for name, tt := range tests {
+		rig.Subtest(t, name, withWorkers(4), func(t *testing.T, f *rig.Fixture) {
 			f.Site.Limits.DisruptionDeadline = time.Minute
 			f.Kubernetes().Cordon("worker4", "operator")
 
@@ -252,8 +252,8 @@ func TestPolicyWithoutEffectChangesNothing(t *testing.T) {
 }
 
 func TestJobOfDrainedNodesDoesNotDeferThem(t *testing.T) {
-	layout, workers := withWorkers(4)
-	rig.Subtest(t, "reboot", layout, func(t *testing.T, f *rig.Fixture) {
+	workers := workerNames(4)
+	rig.Run(t, withWorkers(len(workers)), func(t *testing.T, f *rig.Fixture) {
 		f.Site.Limits.MaxUnavailable = 2
 		for _, op := range []ncn.Op{ncn.OpDrain, ncn.OpDrain, ncn.OpReboot} {
 			require.NoError(t, f.Run(op, workers[:2]...), op)
@@ -265,9 +265,9 @@ func TestJobOfDrainedNodesDoesNotDeferThem(t *testing.T) {
 }
 
 func TestPreviewCountsNodesAsTheJobLeavesThem(t *testing.T) {
-	layout, workers := withWorkers(4)
+	workers := workerNames(4)
 	for op, succeeds := range map[ncn.Op]bool{ncn.OpReboot: true, ncn.OpDrain: false} {
-		rig.Subtest(t, string(op), layout, func(t *testing.T, f *rig.Fixture) {
+		rig.Subtest(t, string(op), withWorkers(len(workers)), func(t *testing.T, f *rig.Fixture) {
 			f.Site.Limits.DisruptionDeadline = time.Minute
 			if op == ncn.OpReboot {
 				stopKubelets(f, "worker2")

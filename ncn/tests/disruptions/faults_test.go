@@ -18,8 +18,9 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// The record holds when calls fail, callers give up, or somebody tampers with it.
+// Node locks hold even if calls fail, callers give up, or the lock table is tampered with.
 
+// No other job releases a node's lock while the node is being rebuilt one operation at a time.
 func TestNothingHealsBetweenTheOperationsOfARebuild(t *testing.T) {
 	for _, node := range []string{rig.Worker, rig.Master, rig.StorageNode} {
 		rig.Subtest(t, node, rig.SmallestCSM(), func(t *testing.T, f *rig.Fixture) {
@@ -35,13 +36,15 @@ func TestNothingHealsBetweenTheOperationsOfARebuild(t *testing.T) {
 }
 
 func TestPowerCycleDoesNotReplaceALostLock(t *testing.T) {
-	rig.Subtest(t, "drained", rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
 		f.RunAll("worker1", ncn.OpDrain)
 		f.BreakFirmware("worker1")
 		f.DeleteLockTable()
+
 		require.Error(t, f.Run(ncn.OpPowerCycle, "worker1"))
 		f.Wait(15 * time.Minute)
 		require.Error(t, f.Run(ncn.OpUncordon, "worker1"))
+
 		require.False(t, f.TakesPods("worker1"))
 	})
 }
@@ -54,19 +57,21 @@ func TestDamagedLockTableReturnsNoFailedNode(t *testing.T) {
 			f.CorruptLockTable()
 			f.Machine(rig.Worker).PowerOff()
 			f.Wait(2 * time.Minute)
+
 			if op == "rebuild" {
 				require.Error(t, ncn.Rebuild(t.Context(), f.Site.Host(rig.Worker), ncn.Worker, ncn.Unreachable()))
 			} else {
 				f.Kubernetes().Uncordon(rig.Worker)
 				require.Error(t, f.Reboot(rig.Worker))
 			}
+
 			require.False(t, f.TakesPods(rig.Worker))
 		})
 	}
 }
 
 func TestNewerLockTableRefusesEvenARepair(t *testing.T) {
-	rig.Subtest(t, "down", rig.SmallestCSM(), func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, rig.SmallestCSM(), func(t *testing.T, f *rig.Fixture) {
 		f.RunAll(rig.Worker, ncn.OpReboot, ncn.OpBackup)
 		f.ReplaceLockTable(`{"version":2}`)
 		f.Machine(rig.Worker).PowerOff()
@@ -80,7 +85,7 @@ func TestNewerLockTableRefusesEvenARepair(t *testing.T) {
 }
 
 func TestNewerLockTableStopsARunningJob(t *testing.T) {
-	rig.Subtest(t, "drained", rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
 		first := f.AddAction("first", ncn.Drained, func(context.Context, ncn.Task) error {
 			f.ReplaceLockTable(`{"version":2}`)
 			time.Sleep(5 * time.Minute)
@@ -90,7 +95,9 @@ func TestNewerLockTableStopsARunningJob(t *testing.T) {
 			t.Error("the job has changed the node without a reservation")
 			return nil
 		})
+
 		err := ncn.Maintain(t.Context(), f.Site.Host("worker1"), first, second)
+
 		require.ErrorContains(t, err, "upgrade this program")
 		require.False(t, f.TakesPods("worker1"))
 	})
@@ -99,13 +106,13 @@ func TestNewerLockTableStopsARunningJob(t *testing.T) {
 func TestDeletedLockTableAdmitsNoWaiterBesideALiveOwner(t *testing.T) {
 	for node, peer := range rig.PairOfEachRole() {
 		rig.Subtest(t, node, rig.LayoutWith(node), func(t *testing.T, f *rig.Fixture) {
-			var now atomic.Int32
+			var running atomic.Int32
 			var overlap atomic.Bool
 			flash := f.AddAction("flash", ncn.Drained, func(_ context.Context, task ncn.Task) error {
-				if now.Add(1) > 1 {
+				if running.Add(1) > 1 {
 					overlap.Store(true)
 				}
-				defer now.Add(-1)
+				defer running.Add(-1)
 				time.Sleep(65 * time.Second)
 				if task.Node.Name == node {
 					f.DeleteLockTable()
@@ -113,16 +120,18 @@ func TestDeletedLockTableAdmitsNoWaiterBesideALiveOwner(t *testing.T) {
 				time.Sleep(8 * time.Minute)
 				return nil
 			})
+
 			require.NoError(t, callEach([]string{node, peer}, time.Second, func(n string) error {
 				return ncn.Maintain(t.Context(), f.Site.Host(n), flash)
 			}))
+
 			require.False(t, overlap.Load())
 		})
 	}
 }
 
 func TestPendingCheckKeepsItsParams(t *testing.T) {
-	rig.Subtest(t, "heal", rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
 		f.Site.Checks = []ncn.Check{{Name: "firmware", Before: ncn.Return, Timeout: time.Minute,
 			Run: func(_ context.Context, task ncn.Task) error {
 				if task.Params["min"] == "2" {
@@ -132,7 +141,9 @@ func TestPendingCheckKeepsItsParams(t *testing.T) {
 			}}}
 		f.Spec.Checks = []ncn.Use{{Name: "firmware", Params: map[string]any{"min": "2"}}}
 		rig.RequireFailedCheck(t, f.Run(ncn.OpReboot, "worker1"), "firmware")
+
 		require.Error(t, f.Reboot("worker2"))
+
 		require.False(t, f.TakesPods("worker1"))
 	})
 }
@@ -148,8 +159,10 @@ func TestPowerStaysAsItIsWhileAnActionMayRun(t *testing.T) {
 			return nil
 		})
 		require.Error(t, f.Reboot(rig.Worker))
+
 		require.Error(t, ncn.PowerCycle(t.Context(), other.Host(rig.Worker)))
 	})
+
 	for name, call := range map[string]rig.Operation{"off-cycle": ncn.PowerCycle, "off-on": ncn.PowerOn} {
 		rig.Subtest(t, name, rig.SmallestCSM(), func(t *testing.T, f *rig.Fixture) {
 			other := f.Elsewhere()
@@ -157,6 +170,7 @@ func TestPowerStaysAsItIsWhileAnActionMayRun(t *testing.T) {
 				return lifecycle.Unknown.Errorf("the BMC still writes")
 			})
 			require.Error(t, f.Reboot(rig.Worker, flash))
+
 			require.Error(t, call(t.Context(), other.Host(rig.Worker)))
 		})
 	}
@@ -167,24 +181,31 @@ func TestInterruptedVerificationPutsTheTaintBack(t *testing.T) {
 		f.AddFailingCheck(ncn.Return, "worker1")
 		require.Error(t, f.InterruptAfter("untaint", ncn.OpReboot, "worker1"))
 		f.Wait(time.Hour)
+
 		f.Kubernetes().Uncordon("worker1")
+
 		require.False(t, f.TakesPods("worker1"))
 	})
+
 	rig.Subtest(t, "unlock of a failed node", rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
 		f.AddFailingCheck(ncn.Return, "worker1")
 		require.Error(t, f.Reboot("worker1"))
 		ctx, stop := context.WithTimeout(t.Context(), time.Minute)
 		defer stop()
 		require.Error(t, ncn.Unlock(ctx, f.Site.Host("worker1")))
+
 		f.Kubernetes().Uncordon("worker1")
+
 		require.False(t, f.TakesPods("worker1"))
 	})
 }
 
 func TestSkipIsSeenByOtherJournals(t *testing.T) {
-	rig.Subtest(t, "operations", rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
 		f.BreakFirmware("worker1")
+
 		require.NoError(t, f.Jobs().Skip(t.Context(), "flash", "worker1", "broken"))
+
 		require.NoError(t, ncn.Reboot(t.Context(), f.Elsewhere().Host("worker2")))
 	})
 }
@@ -192,41 +213,45 @@ func TestSkipIsSeenByOtherJournals(t *testing.T) {
 func TestJobsOfOneIDInTwoJournalsTakeTurns(t *testing.T) {
 	for _, gap := range []time.Duration{0, 100 * time.Millisecond, time.Minute} {
 		rig.Subtest(t, gap.String(), rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
-			f.OnCall(func(fakes.Call) error { time.Sleep(20 * time.Millisecond); return nil }, nil)
+			addLatency(f)
+
 			require.NoError(t, callEach([]string{"worker1", "worker1"}, gap, func(n string) error {
 				// The checks cannot tell two runs of one ID apart, so they get neither journal.
 				site := *f.Site
 				site.Journal = journal.NewMemory()
 				return ncn.Reboot(t.Context(), site.Host(n), ncn.WithID("nightly"))
 			}))
+
 			require.Empty(t, f.Disruptions())
 			require.True(t, f.TakesPods("worker1"))
 		})
 	}
 }
 
+// Several callers find the same stale lock, and all try to release it.
 func TestSeveralCallersHealOneLock(t *testing.T) {
-	layout, workers := withWorkers(5)
-	for _, shared := range []bool{true, false} {
-		rig.Subtest(t, fmt.Sprint(shared), layout, func(t *testing.T, f *rig.Fixture) {
+	workers := workerNames(5)
+	for name, shared := range map[string]bool{"one journal": true, "separate journals": false} {
+		rig.Subtest(t, name, withWorkers(len(workers)), func(t *testing.T, f *rig.Fixture) {
 			repair := f.AddFailingCheck(ncn.Return, "worker1")
 			require.Error(t, f.Reboot("worker1"))
 			repair()
-			f.OnCall(func(fakes.Call) error { time.Sleep(20 * time.Millisecond); return nil }, nil)
+			addLatency(f)
+
 			require.NoError(t, callEach(workers[1:], 7*time.Millisecond, func(n string) error {
 				if shared {
 					return f.Reboot(n)
 				}
 				return ncn.Reboot(t.Context(), f.Elsewhere().Host(n))
 			}))
+
 			require.Empty(t, f.Disruptions())
 		})
 	}
 }
 
 func TestServingNodeWithALockKeepsTheLimit(t *testing.T) {
-	layout, _ := withWorkers(4)
-	rig.Subtest(t, "failed uncordon", layout, func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, withWorkers(4), func(t *testing.T, f *rig.Fixture) {
 		f.RunAll("worker1", ncn.OpDrain)
 		repair := f.AddFailingCheck(ncn.NextNode, "worker1")
 		f.Site.Limits.MaxUnavailable = 2
@@ -236,26 +261,29 @@ func TestServingNodeWithALockKeepsTheLimit(t *testing.T) {
 		require.True(t, f.TakesPods("worker1"))
 		policy := oneAtATime()
 		policy.DisruptionDeadline = lifecycle.Duration(5 * time.Minute)
-		require.Equal(
-			t,
-			1,
-			f.MostDown([]string{"worker1", "worker2"}, func() { require.Error(t, f.RebootWith(policy, "worker1")) }),
-		)
+
+		mostDown := f.MostDown([]string{"worker1", "worker2"}, func() {
+			require.Error(t, f.RebootWith(policy, "worker1"))
+		})
+
+		require.Equal(t, 1, mostDown)
 	})
 }
 
 func TestOneLostReadHidesNoPendingItem(t *testing.T) {
 	for n := int32(1); n < 8; n++ {
-		rig.Subtest(t, fmt.Sprint(n), rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+		rig.Subtest(t, fmt.Sprint("read ", n), rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
 			other := f.Elsewhere()
 			flash := f.AddAction("flash", ncn.Off, func(context.Context, ncn.Task) error {
 				return lifecycle.Unknown.Errorf("the BMC still writes")
 			})
 			require.Error(t, f.Reboot("worker1", flash))
-			api := &blipKube{API: other.Kube}
+			api := &flakyKube{API: other.Kube}
 			api.left.Store(n)
 			other.Kube = api
+
 			err := ncn.Reboot(t.Context(), other.Host("worker1"))
+
 			require.False(t, f.Machine("worker1").IsUp(), "%v", err)
 			require.Equal(t, ncn.LockFailed, f.Disruptions()[0].State)
 		})
@@ -263,14 +291,16 @@ func TestOneLostReadHidesNoPendingItem(t *testing.T) {
 }
 
 func TestPendingValidationKeepsItsSuites(t *testing.T) {
-	rig.Subtest(t, "heal", rig.SmallestCSM(), func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, rig.SmallestCSM(), func(t *testing.T, f *rig.Fixture) {
 		f.After("power-on", func() { f.FailGossTest(rig.Worker, "spire-healthcheck") })
 		all := f.Site.Platform.Tests
 		f.Site.Platform.Tests = fewSuites{all}
 		f.Spec.Validate = &ncn.ValidateArgs{Suites: []string{"ncn-healthcheck-worker"}}
+
 		err := f.Run(ncn.OpReboot, rig.Worker)
 		require.ErrorAs(t, err, new(*ncn.ValidationError))
 		require.False(t, f.TakesPods(rig.Worker))
+
 		require.Error(t, f.Reboot("ncn-w003"))
 		require.False(t, f.TakesPods(rig.Worker))
 	})
@@ -280,23 +310,19 @@ func TestLockStaysUntilTheFinalStepsOfAnActionHaveRun(t *testing.T) {
 	for _, how := range []string{"interrupted", "failed"} {
 		rig.Subtest(t, how, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
 			isSet := false
+			set := lifecycle.Step{ID: "set", Effect: lifecycle.Idempotent, Do: func(context.Context) error {
+				isSet = true
+				return nil
+			}}
+			unset := lifecycle.Step{ID: "unset", Effect: lifecycle.Idempotent, Do: func(context.Context) error {
+				return errors.New("refused")
+			}}
+			work := rig.OwnFixedSteps([]lifecycle.Step{set}, unset)
 			f.Site.Actions = []ncn.Action{
-				{Name: "noout", Phase: ncn.BeforeDisruption, Applies: ncn.OnRequest, Do: rig.OwnFixedSteps(
-					[]lifecycle.Step{
-						{
-							ID:     "set",
-							Effect: lifecycle.Idempotent,
-							Do:     func(context.Context) error { isSet = true; return nil },
-						},
-					},
-					lifecycle.Step{
-						ID:     "unset",
-						Effect: lifecycle.Idempotent,
-						Do:     func(context.Context) error { return errors.New("refused") },
-					},
-				)},
+				{Name: "noout", Phase: ncn.BeforeDisruption, Applies: ncn.OnRequest, Do: work},
 			}
 			f.Spec.Actions = []ncn.Use{{Name: "noout"}}
+
 			if how == "failed" {
 				require.Error(t, f.Run(ncn.OpReboot, "worker1"))
 			} else {
@@ -304,6 +330,7 @@ func TestLockStaysUntilTheFinalStepsOfAnActionHaveRun(t *testing.T) {
 				f.Wait(10 * time.Minute)
 				require.Error(t, ncn.Reboot(t.Context(), f.Elsewhere().Host("worker2")))
 			}
+
 			require.True(t, isSet)
 			require.NotEmpty(t, f.Disruptions())
 		})
@@ -311,79 +338,99 @@ func TestLockStaysUntilTheFinalStepsOfAnActionHaveRun(t *testing.T) {
 }
 
 func TestCycledStorageNodeStaysUpBesideAFailedOne(t *testing.T) {
-	rig.Subtest(t, "operations", rig.SmallestCSM(), func(t *testing.T, f *rig.Fixture) {
-		f.RunAll("ncn-s002", ncn.OpPowerCycle) // healthy again; its lock waits to heal
+	rig.Run(t, rig.SmallestCSM(), func(t *testing.T, f *rig.Fixture) {
+		f.RunAll("ncn-s002", ncn.OpPowerCycle) // healthy again, but still locked
 		f.AddFailingCheck(ncn.Return, "ncn-s003")
 		f.Machine("ncn-s003").PowerOff()
 		f.Wait(2 * time.Minute)
 		require.Error(t, f.Reboot("ncn-s003"))
+
 		require.Error(t, f.Reboot("ncn-s002"))
 	})
 }
 
+// Verifying another node in order to release its lock counts against the caller's deadline.
 func TestHealingKeepsTheDeadline(t *testing.T) {
-	rig.Subtest(t, "operations", rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
 		f.AddFailingCheck(ncn.NextNode, "worker1")
-		f.Site.Checks[0].Name, f.Site.Checks[0].Timeout = "rebalanced", time.Hour
+		f.Site.Checks[0].Name = "rebalanced"
+		f.Site.Checks[0].Timeout = time.Hour
 		repair := f.AddFailingCheck(ncn.Return, "worker1")
 		require.Error(t, f.Reboot("worker1"))
 		repair()
 		f.Site.Limits.DisruptionDeadline = time.Minute
 		began := time.Now()
+
 		require.Error(t, f.Reboot("worker2"))
+
 		require.Less(t, time.Since(began), 5*time.Minute)
 	})
 }
 
+// The reboot of worker2 is interrupted while it is verifying worker1 in order to release that lock.
 func TestInterruptedHealingLocksNoNode(t *testing.T) {
-	rig.Subtest(t, "operations", rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
 		repair := f.AddFailingCheck(ncn.Return, "worker1")
 		require.Error(t, f.Reboot("worker1", ncn.WithID("first")))
 		repair()
 		require.Error(t, f.InterruptAfter("untaint", ncn.OpReboot, "worker2"))
 		f.Wait(time.Hour)
+
 		require.NoError(t, f.Reboot("worker1", ncn.WithID("first")))
 		require.NoError(t, ncn.Unlock(t.Context(), f.Site.Host("worker1"), ncn.Force("ticket 7")))
 		require.NoError(t, f.Reboot("worker3"))
 	})
 }
 
+// The first owner loses access to the lock table while its node is off, and a second job takes
+// over.
 func TestCutOffOwnerDoesNotTurnOnTheNodeOfItsHeir(t *testing.T) {
 	for _, node := range []string{"ncn-s002", "worker1"} {
 		rig.Subtest(t, node, rig.LayoutWith(node), func(t *testing.T, f *rig.Fixture) {
-			isOn, second, flashing := false, make(chan error, 1), make(chan struct{})
+			var isOn bool
+			second := make(chan error, 1)
+			flashing := make(chan struct{})
 			flash := f.AddAction("flash", ncn.Off, func(context.Context, ncn.Task) error {
 				close(flashing)
 				f.Wait(8 * time.Minute)
 				isOn = f.Machine(node).IsUp()
 				return nil
 			})
-			other, api := f.Elsewhere(), &cutOffKube{API: f.Site.Kube}
+			other := f.Elsewhere()
+			api := &cutOffKube{API: f.Site.Kube}
 			f.Site.Kube = api
 			f.After("power-off", func() {
 				api.isCut.Store(true)
-				go func() { second <- ncn.Reboot(t.Context(), other.Host(node), flash); api.isCut.Store(false) }()
+				go func() {
+					second <- ncn.Reboot(t.Context(), other.Host(node), flash)
+					api.isCut.Store(false)
+				}()
 				<-flashing
 			})
+
 			require.ErrorIs(t, f.Reboot(node), lifecycle.Conflict)
+
 			require.NoError(t, <-second)
 			require.False(t, isOn)
 		})
 	}
 }
 
+// A power cycle does not wait for the boot, so the site's checks stay pending and block the next
+// node.
 func TestPowerCycleHasPendingTheChecksOfTheSite(t *testing.T) {
-	rig.Subtest(t, "operations", rig.SmallestCSM(), func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, rig.SmallestCSM(), func(t *testing.T, f *rig.Fixture) {
 		other := f.Elsewhere()
 		f.AddFailingCheck(ncn.NextNode, "ncn-s002")
 		f.RunAll("ncn-s002", ncn.OpPowerCycle)
+
 		require.Error(t, f.Reboot("ncn-s003"))
 		require.Error(t, ncn.Reboot(t.Context(), other.Host("ncn-s003")))
 	})
 }
 
 func TestPendingActionIsNotDoneWithDefaultParams(t *testing.T) {
-	rig.Subtest(t, "reboot", rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
 		f.AddAction("flash", ncn.Drained, func(_ context.Context, task ncn.Task) error {
 			if task.Params["version"] == "2" {
 				return errors.New("half written")
@@ -392,6 +439,7 @@ func TestPendingActionIsNotDoneWithDefaultParams(t *testing.T) {
 		})
 		f.Site.Actions[0].Applies = ncn.Always
 		require.Error(t, f.Reboot("worker1", ncn.WithAction("flash", map[string]any{"version": "2"})))
+
 		require.ErrorIs(t, f.Reboot("worker1"), lifecycle.Precondition)
 		require.NoError(t, f.Reboot("worker1", ncn.WithAction("flash", map[string]any{"version": "3"})))
 	})

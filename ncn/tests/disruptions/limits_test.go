@@ -29,16 +29,19 @@ func oneAtATime() rollout.Policy {
 }
 
 func TestParallelOperationsKeepTheDefaultLimit(t *testing.T) {
-	layout, workers := withWorkers(5)
+	workers := workerNames(5)
 	for name, call := range map[string]rig.Operation{"reboot": ncn.Reboot, "rebuild": ncn.Rebuild} {
-		rig.Subtest(t, name, layout, func(t *testing.T, f *rig.Fixture) {
+		rig.Subtest(t, name, withWorkers(len(workers)), func(t *testing.T, f *rig.Fixture) {
 			ends := make(chan string, len(workers))
-			require.Equal(t, 1, f.MostDown(workers, func() {
+
+			mostDown := f.MostDown(workers, func() {
 				require.NoError(t, callEach(workers, time.Second, func(node string) error {
 					defer func() { ends <- node }()
 					return call(t.Context(), f.Site.Host(node), ncn.Worker)
 				}))
-			}))
+			})
+
+			require.Equal(t, 1, mostDown)
 			for _, node := range workers {
 				require.Equal(t, node, <-ends, "the order of arrival")
 			}
@@ -48,66 +51,79 @@ func TestParallelOperationsKeepTheDefaultLimit(t *testing.T) {
 }
 
 func TestLimitsOfTheSiteCountAllJournals(t *testing.T) {
-	layout, workers := withWorkers(4)
-	for name, tt := range map[string]struct {
+	workers := workerNames(4)
+	tests := map[string]struct {
 		limits ncn.Limits
 		want   int
 	}{
-		"total":              {ncn.Limits{MaxUnavailable: 2}, 2},
-		"zone":               {ncn.Limits{MaxUnavailable: 3, MaxPerGroup: 1}, 2},
-		"one worker is left": {ncn.Limits{MaxUnavailable: 9}, 3},
-	} {
-		rig.Subtest(t, name, layout, func(t *testing.T, f *rig.Fixture) {
+		"total":              {limits: ncn.Limits{MaxUnavailable: 2}, want: 2},
+		"zone":               {limits: ncn.Limits{MaxUnavailable: 3, MaxPerGroup: 1}, want: 2},
+		"one worker is left": {limits: ncn.Limits{MaxUnavailable: 9}, want: 3},
+	}
+
+	for name, tt := range tests {
+		rig.Subtest(t, name, withWorkers(len(workers)), func(t *testing.T, f *rig.Fixture) {
 			f.Site.Limits = tt.limits
 			for i, node := range workers {
 				f.Kubernetes().ChangeNode(node, func(n *kube.Node) {
 					n.Labels = map[string]string{"topology.kubernetes.io/zone": strconv.Itoa(i / 2)}
 				})
 			}
-			require.Equal(t, tt.want, f.MostDown(workers, func() {
-				require.NoError(t, callEach(workers, 0, func(node string) error {
+
+			mostDown := f.MostDown(workers, func() {
+				require.NoError(t, callEach(workers, allAtOnce, func(node string) error {
 					return ncn.Reboot(t.Context(), f.Elsewhere().Host(node))
 				}))
-			}))
+			})
+
+			require.Equal(t, tt.want, mostDown)
 		})
 	}
 }
 
 func TestJobsOfOneWindowShareMaxUnavailable(t *testing.T) {
-	layout, workers := withWorkers(4)
-	rig.Subtest(t, "reboot", layout, func(t *testing.T, f *rig.Fixture) {
+	workers := workerNames(4)
+	rig.Run(t, withWorkers(len(workers)), func(t *testing.T, f *rig.Fixture) {
 		policy := oneAtATime()
 		policy.Windows = []rollout.Window{{Start: "00:20", End: "05:00"}}
-		f.OnCall(func(fakes.Call) error { time.Sleep(20 * time.Millisecond); return nil }, nil)
-		require.Equal(t, 1, f.MostDown(workers, func() {
+		addLatency(f)
+
+		mostDown := f.MostDown(workers, func() {
 			require.NoError(t, callEach(workers, 127*time.Second, func(node string) error {
 				return f.RebootWith(policy, node)
 			}))
-		}))
+		})
+
+		require.Equal(t, 1, mostDown)
 	})
 }
 
 func TestPolicyCountsLocksTogetherWithOtherDisruptions(t *testing.T) {
-	layout, workers := withWorkers(5)
-	rig.Subtest(t, "reboot", layout, func(t *testing.T, f *rig.Fixture) {
+	workers := workerNames(5)
+	rig.Run(t, withWorkers(len(workers)), func(t *testing.T, f *rig.Fixture) {
 		f.Kubernetes().Cordon("worker5", "operator")
 		policy := rollout.Policy{MaxUnavailable: rollout.IntOrPercent{Count: 2}}
-		require.Equal(t, 1, f.MostDown(workers, func() {
-			require.NoError(t, callEach(workers[:3], 0, func(node string) error { return f.RebootWith(policy, node) }))
-		}))
+
+		mostDown := f.MostDown(workers, func() {
+			reboot := func(node string) error { return f.RebootWith(policy, node) }
+			require.NoError(t, callEach(workers[:3], allAtOnce, reboot))
+		})
+
+		require.Equal(t, 1, mostDown)
 	})
 }
 
 func TestJobWithoutAPolicyHasTheLimitOfTheSite(t *testing.T) {
-	rig.Subtest(t, "beside a cordon", rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
 		f.Site.Limits = ncn.Limits{MaxUnavailable: 2, DisruptionDeadline: time.Minute}
 		f.Kubernetes().Cordon("worker3", "operator")
+
 		require.NoError(t, f.Run(ncn.OpReboot, "worker1", "worker2"))
 	})
 }
 
 func TestWaitingCallerSeesForWhomItWaits(t *testing.T) {
-	rig.Subtest(t, "reboot", rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
 		ended := make(chan error)
 		go func() {
 			ended <- callEach([]string{"worker1", "worker2"}, time.Second, func(node string) error {
@@ -115,6 +131,7 @@ func TestWaitingCallerSeesForWhomItWaits(t *testing.T) {
 			})
 		}()
 		f.Wait(time.Minute)
+
 		status, err := f.Jobs().Get(t.Context(), "for-worker2", job.WithOverview)
 		locks := f.Disruptions()
 		require.NoError(t, errors.Join(err, <-ended))
@@ -131,15 +148,18 @@ func TestWaitingCallerSeesForWhomItWaits(t *testing.T) {
 }
 
 func TestTaintedWorkerIsNoSpare(t *testing.T) {
-	layout, workers := withWorkers(4)
-	rig.Subtest(t, "reboot", layout, func(t *testing.T, f *rig.Fixture) {
+	workers := workerNames(4)
+	rig.Run(t, withWorkers(len(workers)), func(t *testing.T, f *rig.Fixture) {
 		f.Site.Limits.MaxUnavailable = 3
 		f.Kubernetes().ChangeNode("worker4", func(n *kube.Node) {
 			n.Taints = append(n.Taints, kube.Taint{Key: "example.com/gpu", Effect: "NoSchedule"})
 		})
-		require.Equal(t, 2, f.MostDown(workers, func() {
+
+		mostDown := f.MostDown(workers, func() {
 			require.NoError(t, callEach(workers[:3], time.Second, func(node string) error { return f.Reboot(node) }))
-		}))
+		})
+
+		require.Equal(t, 2, mostDown)
 	})
 }
 
@@ -147,11 +167,14 @@ func TestNextNodeCheckHoldsBackOtherJobs(t *testing.T) {
 	for name, gap := range map[string]time.Duration{"waiting": time.Minute, "failed": time.Hour} {
 		rig.Subtest(t, name, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
 			f.AddFailingCheck(ncn.NextNode, "worker1")
-			policy, boot := oneAtATime(), f.Machine("worker2").BootID()
+			boot := f.Machine("worker2").BootID()
+			policy := oneAtATime()
 			policy.DisruptionDeadline = lifecycle.Duration(20 * time.Minute)
+
 			require.Error(t, callEach([]string{"worker1", "worker2"}, gap, func(node string) error {
 				return f.RebootWith(policy, node)
 			}))
+
 			require.Equal(t, boot, f.Machine("worker2").BootID())
 			require.True(t, f.TakesPods("worker1"))
 		})
@@ -162,12 +185,16 @@ func TestNodeOfAnOpenRunIsLeftAloneByAnotherJournal(t *testing.T) {
 	forcedUnlock := func(ctx context.Context, h ncn.Host, _ ...ncn.Option) error {
 		return ncn.Unlock(ctx, h, ncn.Force("it looks dead"))
 	}
-	for name, call := range map[string]rig.Operation{
+	tests := map[string]rig.Operation{
 		"reboot": ncn.Reboot, "rebuild": ncn.Rebuild, "power cycle": ncn.PowerCycle, "uncordon": ncn.Uncordon,
 		"unlock": forcedUnlock,
-	} {
+	}
+
+	for name, call := range tests {
 		rig.Subtest(t, name, rig.SmallestCSM(), func(t *testing.T, f *rig.Fixture) {
-			other, second, writes := f.Cluster.Site(), make(chan error, 1), 0
+			var writes int // by the second caller, while the action is running
+			second := make(chan error, 1)
+			other := f.Cluster.Site()
 			f.Site = f.Elsewhere()
 			flash := f.AddAction("flash", ncn.Drained, func(context.Context, ncn.Task) error {
 				before := len(f.Calls())
@@ -176,7 +203,9 @@ func TestNodeOfAnOpenRunIsLeftAloneByAnotherJournal(t *testing.T) {
 				writes = len(f.Calls()) - before
 				return nil
 			})
+
 			first := ncn.Maintain(t.Context(), f.Site.Host(rig.Worker), flash)
+
 			require.Equal(t, name == "unlock", errors.Is(<-second, lifecycle.Conflict))
 			require.NoError(t, first)
 			require.Zero(t, writes)
@@ -185,8 +214,9 @@ func TestNodeOfAnOpenRunIsLeftAloneByAnotherJournal(t *testing.T) {
 }
 
 func TestDisplacedOwnerChangesNothingMore(t *testing.T) {
-	rig.Subtest(t, "reboot", rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
-		other, api := f.Elsewhere(), &cutOffKube{API: f.Site.Kube}
+	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+		other := f.Elsewhere()
+		api := &cutOffKube{API: f.Site.Kube}
 		f.Site.Kube = api
 		var inherited error
 		var writes int
@@ -196,7 +226,9 @@ func TestDisplacedOwnerChangesNothingMore(t *testing.T) {
 			api.isCut.Store(false)
 			writes = len(f.Calls())
 		})
+
 		require.ErrorIs(t, f.Reboot("worker1"), lifecycle.Conflict)
+
 		require.NoError(t, inherited)
 		require.Len(t, f.Calls(), writes)
 		require.True(t, f.TakesPods("worker1"))
@@ -211,6 +243,7 @@ func (d detachedRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecy
 	if !strings.HasPrefix(cmd.Name, "action.") {
 		return d.Runner.Run(ctx, node, cmd)
 	}
+
 	ended := make(chan error, 1)
 	go func() {
 		_, err := d.Runner.Run(context.WithoutCancel(ctx), node, cmd)
@@ -227,7 +260,7 @@ func (d detachedRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecy
 func TestScriptThatStillRunsKeepsItsReservation(t *testing.T) {
 	for _, phase := range []ncn.Phase{ncn.BeforeDisruption, ncn.Drained} {
 		for node, peer := range rig.PairOfEachRole() {
-			rig.Subtest(t, node, rig.LayoutWith(node), func(t *testing.T, f *rig.Fixture) {
+			rig.Subtest(t, string(phase)+" "+node, rig.LayoutWith(node), func(t *testing.T, f *rig.Fixture) {
 				f.Site.Exec = detachedRunner{f.Site.Exec}
 				script := ncn.Script{Run: "dnf -y upgrade && systemctl reboot", Timeout: time.Minute}
 				f.Site.Actions = []ncn.Action{{Name: "patch", Phase: phase, Applies: ncn.Always, Do: script}}
@@ -239,7 +272,9 @@ func TestScriptThatStillRunsKeepsItsReservation(t *testing.T) {
 				})
 				f.Spec.Policy.DisruptionDeadline = lifecycle.Duration(5 * time.Minute)
 				f.Spec.Policy.Budget.Total.Count = 1
+
 				require.Error(t, f.Run(ncn.OpMaintain, node, peer))
+
 				require.ErrorAs(t, ncn.Maintain(t.Context(), f.Site.Host(peer)), new(*ncn.DisruptionLimitError))
 				require.EqualValues(t, 1, starts.Load())
 			})
@@ -248,18 +283,27 @@ func TestScriptThatStillRunsKeepsItsReservation(t *testing.T) {
 }
 
 func TestFlowOfTheSpecificationLeavesTheLockTableEmpty(t *testing.T) {
-	for node, span := range map[string][2]ncn.Op{
-		rig.Worker:      {ncn.OpWipe, ncn.OpPostRebuildKube},
-		rig.Master:      {ncn.OpPrepareEtcd, ncn.OpPostRebuildKube},
-		rig.StorageNode: {ncn.OpWipe, ncn.OpPostRebuild},
-	} {
+	tests := map[string]struct{ locks, unlocks ncn.Op }{
+		rig.Worker:      {locks: ncn.OpWipe, unlocks: ncn.OpPostRebuildKube},
+		rig.Master:      {locks: ncn.OpPrepareEtcd, unlocks: ncn.OpPostRebuildKube},
+		rig.StorageNode: {locks: ncn.OpWipe, unlocks: ncn.OpPostRebuild},
+	}
+
+	for node, tt := range tests {
 		rig.Subtest(t, node, rig.SmallestCSM(), func(t *testing.T, f *rig.Fixture) {
-			isOut := false
+			wantLock := false
 			for _, op := range f.FlowOf(node) {
 				f.RunAll(node, op)
-				isOut = op == span[0] || isOut && op != span[1]
-				require.Equal(t, isOut, len(f.Disruptions()) > 0, op)
+
+				switch op {
+				case tt.locks:
+					wantLock = true
+				case tt.unlocks:
+					wantLock = false
+				}
+				require.Equal(t, wantLock, len(f.Disruptions()) > 0, op)
 			}
+
 			require.False(t, f.IsCordoned(node))
 		})
 	}

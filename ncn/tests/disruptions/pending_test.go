@@ -15,33 +15,45 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// What a node owes belongs to the node: not to a cordon, a job or a journal (I20).
+// Pending actions and checks belong to the node: not to a cordon, a job or a journal (I20).
 
+// A failed action blocks further operations, regardless of who has cordoned the node.
 func TestUnfinishedActionIsPendingByEveryNode(t *testing.T) {
-	for name, tt := range map[string]struct {
+	tests := map[string]struct {
 		node   string
 		before func(*rig.Fixture)
 	}{
-		"own cordon":            {rig.Worker, func(*rig.Fixture) {}},
-		"storage node":          {rig.StorageNode, func(*rig.Fixture) {}},
-		"cordon of an operator": {rig.Worker, func(f *rig.Fixture) { f.Kubernetes().Cordon(rig.Worker, "operator") }},
-		"cordon of a drain":     {rig.Worker, func(f *rig.Fixture) { f.RunAll(rig.Worker, ncn.OpDrain) }},
-	} {
+		"own cordon":   {node: rig.Worker, before: func(*rig.Fixture) {}},
+		"storage node": {node: rig.StorageNode, before: func(*rig.Fixture) {}},
+		"cordon of an operator": {
+			node:   rig.Worker,
+			before: func(f *rig.Fixture) { f.Kubernetes().Cordon(rig.Worker, "operator") },
+		},
+		"cordon of a drain": {
+			node:   rig.Worker,
+			before: func(f *rig.Fixture) { f.RunAll(rig.Worker, ncn.OpDrain) },
+		},
+	}
+
+	for name, tt := range tests {
 		rig.Subtest(t, name, rig.SmallestCSM(), func(t *testing.T, f *rig.Fixture) {
 			tt.before(f)
 			f.BreakFirmware(tt.node)
+
 			for _, site := range []*ncn.Site{f.Site, f.Elsewhere()} {
 				for _, call := range []rig.Operation{ncn.Reboot, ncn.Rebuild, ncn.Wipe, ncn.PowerCycle, ncn.Unlock} {
 					require.ErrorIs(t, call(t.Context(), site.Host(tt.node), ncn.AnyRole), lifecycle.Precondition)
 				}
 			}
 			require.Equal(t, []string{"flash"}, f.Disruptions()[0].Actions)
+
 			require.NoError(t, f.Reboot(tt.node, ncn.Waive("flash", "flashed by hand")))
 			require.Empty(t, f.Disruptions())
 		})
 	}
 }
 
+// An operator removes their own cordon during the run. The unverified node must still get no pods.
 func TestFailedCheckOutlastsTheCordonOfSomebodyElse(t *testing.T) {
 	for _, step := range []string{"boot", "untaint", "unlock"} {
 		rig.Subtest(t, step, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
@@ -52,7 +64,9 @@ func TestFailedCheckOutlastsTheCordonOfSomebodyElse(t *testing.T) {
 				f.Kubernetes().Uncordon("worker2")
 				time.AfterFunc(6*time.Second, func() { tookPods <- !f.IsCordoned("worker2") && f.TakesPods("worker2") })
 			})
+
 			require.Error(t, f.Reboot("worker2"))
+
 			require.False(t, <-tookPods)
 			require.False(t, f.TakesPods("worker2"))
 
@@ -67,22 +81,23 @@ func TestBootedActionRunsAgainAfterARestartByHand(t *testing.T) {
 	for _, op := range []ncn.Op{ncn.OpReboot, ncn.OpMaintain, ncn.OpRebuild} {
 		for _, end := range []string{"failed", "interrupted"} {
 			rig.Subtest(t, string(op)+" "+end, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
-				m, tuned := f.Machine("worker2"), ""
-				f.AddAction(
-					"tune",
-					ncn.Booted,
-					func(context.Context, ncn.Task) error { tuned = m.BootID(); return nil },
-				)
+				machine := f.Machine("worker2")
+				var tunedBoot string
+				f.AddAction("tune", ncn.Booted, func(context.Context, ncn.Task) error {
+					tunedBoot = machine.BootID()
+					return nil
+				})
 				f.Spec.Actions = []ncn.Use{{Name: "tune"}}
 				call := func(ctx context.Context) error { return f.Jobs().Run(ctx, f.NewSpec(op, "worker2"), job.WithID("j")) }
 				repair := f.AddFailingCheck(ncn.Return, "worker2")
+
 				ctx, interrupt := context.WithCancel(t.Context())
 				defer interrupt()
 				if end == "interrupted" {
 					f.After("action-tune", interrupt)
 				}
 				require.Error(t, call(ctx))
-				m.Reboot()
+				machine.Reboot()
 				f.Wait(time.Hour)
 				repair()
 
@@ -92,16 +107,17 @@ func TestBootedActionRunsAgainAfterARestartByHand(t *testing.T) {
 					require.False(t, f.TakesPods("worker2"))
 				}
 				require.NoError(t, call(t.Context()))
-				require.Equal(t, m.BootID(), tuned)
+				require.Equal(t, machine.BootID(), tunedBoot)
 			})
 		}
 	}
 }
 
+// The next job releases a failed node's lock if it has the pending checks, and they pass.
 func TestLockHealsOnceItsChecksPass(t *testing.T) {
 	for _, before := range []ncn.CheckStage{ncn.Return, ncn.NextNode} {
 		for node, peer := range rig.PairOfEachRole() {
-			rig.Subtest(t, node, rig.LayoutWith(node), func(t *testing.T, f *rig.Fixture) {
+			rig.Subtest(t, string(before)+" "+node, rig.LayoutWith(node), func(t *testing.T, f *rig.Fixture) {
 				withoutCheck := f.Elsewhere()
 				repair := f.AddFailingCheck(before, node)
 				require.Error(t, f.Reboot(node, ncn.WithID("first")))
@@ -130,25 +146,31 @@ func TestLockHealsOnceItsChecksPass(t *testing.T) {
 func TestForcedUnlockEndsTheLockAndKeepsTheCordon(t *testing.T) {
 	rig.Subtest(t, "in the inventory", rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
 		f.BreakFirmware("worker1")
+
 		require.NoError(t, ncn.Unlock(t.Context(), f.Elsewhere().Host("worker1"), ncn.Force("ticket 7")))
 		require.Empty(t, f.Disruptions())
 		require.NoError(t, f.Reboot("worker2"))
 		require.False(t, f.TakesPods("worker1"))
+
 		f.RunAll("worker1", ncn.OpUncordon)
 		require.True(t, f.TakesPods("worker1"))
 	})
+
 	rig.Subtest(t, "removed from the inventory", rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
 		f.BreakFirmware("worker1")
 		f.Site.Inventory = lifecycle.StaticInventory{}
+
 		require.NoError(t, ncn.Unlock(t.Context(), f.Site.Host("worker1"), ncn.Force("scrapped")))
+
 		require.Empty(t, f.Disruptions())
 	})
 }
 
 func TestSkippedWorkerKeepsItsPendingItemsAndIsOutForOtherReasons(t *testing.T) {
-	rig.Subtest(t, "maintain", rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
 		f.BreakFirmware("worker1")
 		require.NoError(t, f.Jobs().Skip(t.Context(), "flash", "worker1", "broken"))
+
 		require.NoError(t, f.Reboot("worker2"))
 		require.Equal(t, ncn.LockSkipped, f.Disruptions()[0].State)
 		require.ErrorIs(t, f.Reboot("worker1"), lifecycle.Precondition)
@@ -156,6 +178,7 @@ func TestSkippedWorkerKeepsItsPendingItemsAndIsOutForOtherReasons(t *testing.T) 
 		policy := oneAtATime()
 		policy.DisruptionDeadline = lifecycle.Duration(time.Minute)
 		require.ErrorIs(t, f.RebootWith(policy, "worker3"), lifecycle.Precondition)
+
 		f.Machine("worker1").PowerOff()
 		require.NoError(t, f.Kube().DeleteNode(t.Context(), "worker1", ""))
 		require.NoError(t, f.RebootWith(policy, "worker3"))
@@ -166,6 +189,7 @@ func TestDeletedLockTableReturnsNoFailedNode(t *testing.T) {
 	rig.Subtest(t, "failed", rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
 		f.BreakFirmware("worker1")
 		f.DeleteLockTable()
+
 		for range 2 {
 			for _, op := range []ncn.Op{ncn.OpUncordon, ncn.OpUnlock, ncn.OpReboot, ncn.OpRebuild} {
 				require.ErrorIs(t, f.Run(op, "worker1"), lifecycle.Precondition, op)
@@ -173,32 +197,39 @@ func TestDeletedLockTableReturnsNoFailedNode(t *testing.T) {
 			f.Kubernetes().Uncordon("worker1")
 			require.False(t, f.TakesPods("worker1"))
 		}
+
+		// The original job still knows what is pending, and can finish the node.
 		f.Site.Actions[0].Do = ncn.Func(func(context.Context, ncn.Task) error { return nil })
-		require.NoError(
-			t,
-			ncn.Maintain(t.Context(), f.Site.Host("worker1"), ncn.WithAction("flash", nil), ncn.WithID("flash")),
-		)
+		flash := ncn.WithAction("flash", nil)
+		require.NoError(t, ncn.Maintain(t.Context(), f.Site.Host("worker1"), flash, ncn.WithID("flash")))
 		require.True(t, f.TakesPods("worker1"))
 	})
+
 	rig.Subtest(t, "running", rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
 		f.AddFailingCheck(ncn.Return, "worker1")
 		f.After("power-off", f.DeleteLockTable)
+
 		require.Error(t, f.Reboot("worker1"))
+
 		require.Contains(t, f.Disruptions()[0].Checks, "sensor")
 	})
 }
 
 func TestDamagedLockTableRefusesDisruptionsButNotRepairs(t *testing.T) {
-	for name, repair := range map[string]func(*rig.Fixture) error{
+	tests := map[string]func(*rig.Fixture) error{
 		"reboot": func(f *rig.Fixture) error { return f.Reboot(rig.Worker) },
 		"rebuild": func(f *rig.Fixture) error {
 			return ncn.Rebuild(f.T.Context(), f.Site.Host(rig.Worker), ncn.Worker, ncn.Unreachable())
 		},
-	} {
+	}
+
+	for name, repair := range tests {
 		rig.Subtest(t, name, rig.SmallestCSM(), func(t *testing.T, f *rig.Fixture) {
 			f.RunAll(rig.Worker, ncn.OpPowerOn) // creates the lock table
 			f.CorruptLockTable()
+
 			require.ErrorIs(t, f.Reboot(rig.Worker), lifecycle.Precondition)
+
 			f.RunAll(rig.Worker, ncn.OpBackup)
 			f.Machine(rig.Worker).PowerOff()
 			f.Wait(2 * time.Minute)
@@ -209,42 +240,45 @@ func TestDamagedLockTableRefusesDisruptionsButNotRepairs(t *testing.T) {
 }
 
 func TestTwoDeadNodesCanBeRebooted(t *testing.T) {
-	rig.Subtest(
-		t,
-		"beside a failed one",
-		fakes.Layout{Kubeadm: true, Masters: 1, Workers: 4},
-		func(t *testing.T, f *rig.Fixture) {
-			f.BreakFirmware("worker3")
-			f.Machine("worker1").PowerOff()
-			f.Machine("worker2").PowerOff()
-			f.Wait(2 * time.Minute)
-			require.NoError(t, f.Run(ncn.OpReboot, "worker1", "worker2"))
-		},
-	)
+	rig.Run(t, fakes.Layout{Kubeadm: true, Masters: 1, Workers: 4}, func(t *testing.T, f *rig.Fixture) {
+		f.BreakFirmware("worker3")
+		f.Machine("worker1").PowerOff()
+		f.Machine("worker2").PowerOff()
+		f.Wait(2 * time.Minute)
+
+		require.NoError(t, f.Run(ncn.OpReboot, "worker1", "worker2"))
+	})
 }
 
 func TestTwoFailedNodesCanBeRepairedInTurn(t *testing.T) {
-	rig.Subtest(t, "workers", rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
 		nodes := []string{"worker1", "worker2"}
 		repair := f.AddFailingCheck(ncn.Return, nodes...)
 		require.Error(t, f.RebootWith(rollout.Policy{MaxConcurrent: 2}, nodes...))
 		repair()
-		require.Equal(t, 1, f.MostDown(nodes, func() {
-			require.NoError(t, callEach(nodes, 0, func(node string) error { return f.Reboot(node) }))
-		}))
+
+		mostDown := f.MostDown(nodes, func() {
+			require.NoError(t, callEach(nodes, allAtOnce, func(node string) error { return f.Reboot(node) }))
+		})
+
+		require.Equal(t, 1, mostDown)
 		require.Empty(t, f.Disruptions())
 	})
 }
 
 func TestTwoCordonedMastersCanBeRepaired(t *testing.T) {
-	rig.Subtest(t, "reboot", rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
 		nodes := []string{"master2", "master3"}
 		f.Kubernetes().Cordon("master2", "operator")
 		f.Kubernetes().Cordon("master3", "operator")
+
 		require.ErrorIs(t, f.Reboot("master1"), lifecycle.Precondition)
-		require.Equal(t, 1, f.MostDown(nodes, func() {
-			require.NoError(t, callEach(nodes, 0, func(node string) error { return f.Reboot(node) }))
-		}))
+
+		mostDown := f.MostDown(nodes, func() {
+			require.NoError(t, callEach(nodes, allAtOnce, func(node string) error { return f.Reboot(node) }))
+		})
+
+		require.Equal(t, 1, mostDown)
 	})
 }
 
@@ -254,15 +288,19 @@ func TestOnlyMasterNeedsNoLockTableWhileItIsDown(t *testing.T) {
 		require.NoError(t, callEach([]string{"master1", "worker1"}, time.Second, func(node string) error {
 			return f.Reboot(node)
 		}))
+
 		require.Empty(t, f.Disruptions())
 	})
+
 	for _, op := range []ncn.Op{ncn.OpPowerOn, ncn.OpReboot} {
 		rig.Subtest(t, string(op), layout, func(t *testing.T, f *rig.Fixture) {
 			for _, node := range []string{"master1", "worker1"} {
 				require.NoError(t, ncn.PowerOff(t.Context(), f.Site.Host(node), ncn.Force("fire")))
 			}
+
 			f.RunAll("worker1", ncn.OpDisarm, ncn.OpPowerOn)
 			f.RunAll("master1", op)
+
 			require.False(t, f.IsCordoned("master1"))
 			require.Empty(t, f.Disruptions())
 		})
@@ -270,11 +308,13 @@ func TestOnlyMasterNeedsNoLockTableWhileItIsDown(t *testing.T) {
 }
 
 func TestDrainWithoutAJournalCanBeUndone(t *testing.T) {
-	rig.Subtest(t, "worker", rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
 		f.Site.Journal = nil
 		require.NoError(t, ncn.Drain(t.Context(), f.Site.Host("worker1")))
+
 		require.NoError(t, f.Reboot("worker1"))
 		require.False(t, f.TakesPods("worker1"))
+
 		require.NoError(t, ncn.Uncordon(t.Context(), f.Site.Host("worker1")))
 		require.True(t, f.TakesPods("worker1"))
 	})
@@ -289,7 +329,9 @@ func TestDeadlineWithoutAJournalDoesNotLockAllMasters(t *testing.T) {
 			require.Error(t, ncn.Reboot(short, f.Site.Host("master2")))
 			f.Wait(time.Hour)
 			require.Equal(t, ncn.LockInterrupted, f.Disruptions()[0].State)
+
 			require.NoError(t, f.Reboot(next))
+
 			require.False(t, f.IsCordoned("master2"))
 		})
 	}

@@ -14,8 +14,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// An admission webhook guards all ConfigMaps, and its pod can only run on worker1.
-
+// addPinnedWebhook simulates an admission webhook that guards all ConfigMaps, and whose pod can
+// only run on worker1. While that node is cordoned, the lock table cannot be written.
 func addPinnedWebhook(f *rig.Fixture, kind lifecycle.Kind) {
 	f.OnCall(func(call fakes.Call) error {
 		if call.Op == fakes.KubeUpdateObject && f.IsCordoned("worker1") {
@@ -25,35 +25,34 @@ func addPinnedWebhook(f *rig.Fixture, kind lifecycle.Kind) {
 	}, nil)
 }
 
-func playWithEachRefusal(t *testing.T, scene func(*testing.T, *rig.Fixture, lifecycle.Kind)) {
-	layout, _ := withWorkers(2)
-	for _, kind := range []lifecycle.Kind{lifecycle.Unavailable, lifecycle.Denied, lifecycle.Invalid} {
-		rig.Subtest(t, string(kind), layout, func(t *testing.T, f *rig.Fixture) { scene(t, f, kind) })
-	}
+// webhookErrors lists the ways in which a broken webhook can reject a write.
+func webhookErrors() []lifecycle.Kind {
+	return []lifecycle.Kind{lifecycle.Unavailable, lifecycle.Denied, lifecycle.Invalid}
 }
 
 func TestIntactNodeReturnsWhileTheLockTableCannotBeWritten(t *testing.T) {
 	for name, waive := range map[string]ncn.Waivers{"plain": nil, "waived": {"workloads": "test"}} {
 		t.Run(name, func(t *testing.T) {
-			playWithEachRefusal(t, func(t *testing.T, f *rig.Fixture, kind lifecycle.Kind) {
-				addPinnedWebhook(f, kind)
-				boot := f.Machine("worker1").BootID()
-				ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
-				defer cancel()
+			for _, kind := range webhookErrors() {
+				rig.Subtest(t, string(kind), withWorkers(2), func(t *testing.T, f *rig.Fixture) {
+					addPinnedWebhook(f, kind)
+					boot := f.Machine("worker1").BootID()
+					ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+					defer cancel()
 
-				require.Error(t, ncn.Reboot(ctx, f.Site.Host("worker1"), ncn.Spec{Waive: waive}))
+					require.Error(t, ncn.Reboot(ctx, f.Site.Host("worker1"), ncn.Spec{Waive: waive}))
 
-				require.True(t, f.TakesPods("worker1"))
-				require.Equal(t, boot, f.Machine("worker1").BootID())
-				require.Empty(t, f.Disruptions())
-			})
+					require.True(t, f.TakesPods("worker1"))
+					require.Equal(t, boot, f.Machine("worker1").BootID())
+					require.Empty(t, f.Disruptions())
+				})
+			}
 		})
 	}
 }
 
 func TestCancelReturnsAnIntactNodeWhileTheLockTableCannotBeWritten(t *testing.T) {
-	layout, _ := withWorkers(2)
-	rig.Subtest(t, "cancel", layout, func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, withWorkers(2), func(t *testing.T, f *rig.Fixture) {
 		addPinnedWebhook(f, lifecycle.Unavailable)
 		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 		defer cancel()
@@ -69,37 +68,40 @@ func TestCancelReturnsAnIntactNodeWhileTheLockTableCannotBeWritten(t *testing.T)
 }
 
 func TestDrainCanBeUndoneWhileTheLockTableCannotBeWritten(t *testing.T) {
-	playWithEachRefusal(t, func(t *testing.T, f *rig.Fixture, kind lifecycle.Kind) {
-		addPinnedWebhook(f, kind)
-		require.NoError(t, drain(f, "worker1"))
-		f.Wait(3 * time.Minute) // the drain could not remove its reservation
+	for _, kind := range webhookErrors() {
+		rig.Subtest(t, string(kind), withWorkers(2), func(t *testing.T, f *rig.Fixture) {
+			addPinnedWebhook(f, kind)
+			require.NoError(t, drain(f, "worker1"))
+			f.Wait(3 * time.Minute) // the drain could not remove its reservation
 
-		require.NoError(t, f.Run(ncn.OpUncordon, "worker1"))
+			require.NoError(t, f.Run(ncn.OpUncordon, "worker1"))
 
-		require.True(t, f.TakesPods("worker1"))
-		require.NoError(t, f.Reboot("worker2"))
-	})
+			require.True(t, f.TakesPods("worker1"))
+			require.NoError(t, f.Reboot("worker2"))
+		})
+	}
 }
 
 func TestDrainCanBeUndoneIfTheLockTableStaysUnwritable(t *testing.T) {
-	playWithEachRefusal(t, func(t *testing.T, f *rig.Fixture, kind lifecycle.Kind) {
-		require.NoError(t, drain(f, "worker1"))
-		f.OnCall(func(call fakes.Call) error {
-			if call.Op == fakes.KubeUpdateObject {
-				return kind.Errorf("failed calling webhook")
-			}
-			return nil
-		}, nil)
+	for _, kind := range webhookErrors() {
+		rig.Subtest(t, string(kind), withWorkers(2), func(t *testing.T, f *rig.Fixture) {
+			require.NoError(t, drain(f, "worker1"))
+			f.OnCall(func(call fakes.Call) error {
+				if call.Op == fakes.KubeUpdateObject {
+					return kind.Errorf("failed calling webhook")
+				}
+				return nil
+			}, nil)
 
-		require.NoError(t, f.Run(ncn.OpUncordon, "worker1"))
+			require.NoError(t, f.Run(ncn.OpUncordon, "worker1"))
 
-		require.True(t, f.TakesPods("worker1"))
-	})
+			require.True(t, f.TakesPods("worker1"))
+		})
+	}
 }
 
 func TestNodeOfALostJobReturnsWhileTheLockTableCannotBeWritten(t *testing.T) {
-	layout, _ := withWorkers(2)
-	rig.Subtest(t, "uncordon", layout, func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, withWorkers(2), func(t *testing.T, f *rig.Fixture) {
 		addPinnedWebhook(f, lifecycle.Unavailable)
 		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 		defer cancel()
@@ -114,22 +116,24 @@ func TestNodeOfALostJobReturnsWhileTheLockTableCannotBeWritten(t *testing.T) {
 }
 
 func TestChangedNodeStaysOutWhileTheLockTableCannotBeWritten(t *testing.T) {
-	playWithEachRefusal(t, func(t *testing.T, f *rig.Fixture, kind lifecycle.Kind) {
-		repair := f.AddFailingCheck(ncn.Return, "worker1")
-		require.Error(t, f.Reboot("worker1"))
-		repair()
-		addPinnedWebhook(f, kind)
+	for _, kind := range webhookErrors() {
+		rig.Subtest(t, string(kind), withWorkers(2), func(t *testing.T, f *rig.Fixture) {
+			repair := f.AddFailingCheck(ncn.Return, "worker1")
+			require.Error(t, f.Reboot("worker1"))
+			repair()
+			addPinnedWebhook(f, kind)
 
-		require.Error(t, f.Run(ncn.OpUncordon, "worker1"))
+			require.Error(t, f.Run(ncn.OpUncordon, "worker1"))
 
-		require.False(t, f.TakesPods("worker1"))
-	})
+			require.False(t, f.TakesPods("worker1"))
+		})
+	}
 }
 
+// Timeouts.Outage limits the whole wait for a service, not the wait of each step.
 func TestOutageTimeoutIsTheTotal(t *testing.T) {
-	layout, _ := withWorkers(2)
 	for _, op := range []ncn.Op{ncn.OpRebuild, ncn.OpReboot} {
-		rig.Subtest(t, string(op), layout, func(t *testing.T, f *rig.Fixture) {
+		rig.Subtest(t, string(op), withWorkers(2), func(t *testing.T, f *rig.Fixture) {
 			f.Site.Timeouts.Outage = 4 * time.Hour
 			boot := f.Machine("worker1").BootID()
 			f.OnCall(func(call fakes.Call) error {

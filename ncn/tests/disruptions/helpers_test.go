@@ -12,16 +12,32 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/internal/disruption"
+	"github.com/ncnkit/lifecycle/internal/test/rig"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-func withWorkers(count int) (layout fakes.Layout, names []string) {
+func withWorkers(count int) fakes.Layout {
+	return fakes.Layout{Kubeadm: true, Masters: 3, Workers: count}
+}
+
+func workerNames(count int) (names []string) {
 	for i := range count {
 		names = append(names, fmt.Sprint("worker", i+1))
 	}
-	return fakes.Layout{Kubeadm: true, Masters: 3, Workers: count}, names
+	return names
 }
+
+// addLatency delays every call to the cluster, so that concurrent callers interleave.
+func addLatency(f *rig.Fixture) {
+	f.OnCall(func(fakes.Call) error {
+		time.Sleep(20 * time.Millisecond)
+		return nil
+	}, nil)
+}
+
+// allAtOnce is the gap with which callEach starts all calls together.
+const allAtOnce time.Duration = 0
 
 // callEach calls f for all nodes, in goroutines that begin gap apart.
 func callEach(nodes []string, gap time.Duration, f func(node string) error) error {
@@ -37,7 +53,7 @@ func callEach(nodes []string, gap time.Duration, f func(node string) error) erro
 	return errors.Join(errs...)
 }
 
-// cutOffKube is a client that can lose its way to the lock table.
+// cutOffKube is a client that can lose access to the lock table.
 type cutOffKube struct {
 	kube.API
 	isCut atomic.Bool
@@ -50,13 +66,13 @@ func (c *cutOffKube) Objects(ctx context.Context, q kube.ObjectQuery) ([]kube.Ob
 	return c.API.Objects(ctx, q)
 }
 
-// blipKube fails one read of the lock table.
-type blipKube struct {
+// flakyKube fails one read of the lock table.
+type flakyKube struct {
 	kube.API
-	left atomic.Int32
+	left atomic.Int32 // counts down to the read that fails
 }
 
-func (b *blipKube) Objects(ctx context.Context, q kube.ObjectQuery) ([]kube.Object, error) {
+func (b *flakyKube) Objects(ctx context.Context, q kube.ObjectQuery) ([]kube.Object, error) {
 	if q.Name == disruption.Name && b.left.Add(-1) == 0 {
 		return nil, lifecycle.Unavailable.Errorf("etcdserver: leader changed")
 	}
@@ -67,8 +83,6 @@ func (b *blipKube) Objects(ctx context.Context, q kube.ObjectQuery) ([]kube.Obje
 type fewSuites struct{ ncn.Tester }
 
 func (f fewSuites) Suites(t ncn.Task) []string {
-	return slices.DeleteFunc(
-		slices.Clone(f.Tester.Suites(t)),
-		func(s string) bool { return s == "ncn-healthcheck-worker" },
-	)
+	suites := slices.Clone(f.Tester.Suites(t))
+	return slices.DeleteFunc(suites, func(s string) bool { return s == "ncn-healthcheck-worker" })
 }
