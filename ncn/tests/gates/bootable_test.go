@@ -15,14 +15,15 @@ import (
 	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/internal/test/rig"
 	"github.com/ncnkit/lifecycle/ncn"
-	"github.com/ncnkit/lifecycle/power"
 )
 
+// removeFirstImages removes the images that the nodes of a CSM 1.2 cluster are running.
 func removeFirstImages(cluster *fakes.Cluster) {
 	cluster.RemoveBootImage("ncn-images/k8s/0.1.109")
 	cluster.RemoveBootImage("ncn-images/ceph/0.1.109")
 }
 
+// stopBalancers stops the S3 load balancer on all nodes except the named one, if any.
 func stopBalancers(cluster *fakes.Cluster, except string) {
 	for _, m := range cluster.Machines() {
 		m.SetServiceEnabled("keepalived.service", m.Name() == except)
@@ -30,46 +31,52 @@ func stopBalancers(cluster *fakes.Cluster, except string) {
 }
 
 func TestNothingIsErasedThatCannotReturn(t *testing.T) {
-	for operation, v := range map[string]struct {
+	tests := map[string]struct {
 		op   ncn.Op
 		node string
 		opts []ncn.Option
 	}{
-		"rebuild worker":  {ncn.OpRebuild, "ncn-w002", []ncn.Option{ncn.Worker}},
-		"rebuild master":  {ncn.OpRebuild, "ncn-m003", []ncn.Option{ncn.Master}},
-		"rebuild storage": {ncn.OpRebuild, "ncn-s002", []ncn.Option{ncn.Storage}},
-		"destroy OSDs":    {ncn.OpRebuild, "ncn-s002", []ncn.Option{ncn.Storage, rig.DestroyOSDs()}},
-		"wipe worker":     {ncn.OpWipe, "ncn-w002", []ncn.Option{ncn.Worker}},
-		"wipe storage":    {ncn.OpWipe, "ncn-s002", []ncn.Option{ncn.Storage}},
-	} {
-		override := fakes.PowerSetBoot.On(v.node).Times(1000)
-		for says, spoil := range map[string]func(*fakes.Cluster){
+		"rebuild worker":  {op: ncn.OpRebuild, node: "ncn-w002", opts: []ncn.Option{ncn.Worker}},
+		"rebuild master":  {op: ncn.OpRebuild, node: "ncn-m003", opts: []ncn.Option{ncn.Master}},
+		"rebuild storage": {op: ncn.OpRebuild, node: "ncn-s002", opts: []ncn.Option{ncn.Storage}},
+		"destroy OSDs":    {op: ncn.OpRebuild, node: "ncn-s002", opts: []ncn.Option{ncn.Storage, rig.DestroyOSDs()}},
+		"wipe worker":     {op: ncn.OpWipe, node: "ncn-w002", opts: []ncn.Option{ncn.Worker}},
+		"wipe storage":    {op: ncn.OpWipe, node: "ncn-s002", opts: []ncn.Option{ncn.Storage}},
+	}
+
+	for operation, tt := range tests {
+		override := fakes.PowerSetBoot.On(tt.node).Times(1000)
+		faults := map[string]func(*fakes.Cluster){ // by the expected error text
 			"cannot be loaded":   removeFirstImages,
-			"S3 address":         func(cluster *fakes.Cluster) { stopBalancers(cluster, v.node) },
+			"S3 address":         func(cluster *fakes.Cluster) { stopBalancers(cluster, tt.node) },
 			"BMC cannot be used": func(cluster *fakes.Cluster) { cluster.Fail(override, lifecycle.Denied) },
 			"no override":        func(cluster *fakes.Cluster) { cluster.Ignore(override) },
-		} {
-			rig.Subtest(t, operation+"/"+says, rig.CSMWithSpares(fakes.CSM12), func(t *testing.T, f *rig.Fixture) {
+		}
+		for wantText, inject := range faults {
+			rig.Subtest(t, operation+"/"+wantText, rig.CSMWithSpares(fakes.CSM12), func(t *testing.T, f *rig.Fixture) {
 				if operation == "wipe worker" {
-					require.NoError(t, ncn.Drain(t.Context(), f.Site.Host(v.node)))
+					require.NoError(t, ncn.Drain(t.Context(), f.Site.Host(tt.node)))
 				}
-				p, err := rig.PlanHost(t.Context(), f.Site.Host(v.node), v.op, v.opts...)
+				p, err := rig.PlanHost(t.Context(), f.Site.Host(tt.node), tt.op, tt.opts...)
 				require.NoError(t, err)
-				spoil(f.Cluster)
-				require.ErrorContains(t, rig.RunPlan(t.Context(), f.Site, p), says)
-				rig.RequireNotErased(t, f.Cluster, v.node)
+				inject(f.Cluster)
+
+				require.ErrorContains(t, rig.RunPlan(t.Context(), f.Site, p), wantText)
+
+				rig.RequireNotErased(t, f.Cluster, tt.node)
 			})
 		}
 	}
 }
 
 func TestBMCIsCheckedAgainBeforeTheErasing(t *testing.T) {
-	for node, role := range map[string]lifecycle.Role{
-		"ncn-w002": ncn.Worker, "ncn-m003": ncn.Master, "ncn-s002": ncn.Storage,
-	} {
+	for _, node := range []string{"ncn-w002", "ncn-m003", "ncn-s002"} {
 		rig.Subtest(t, node, rig.CSMWithSpares(fakes.CSM12), func(t *testing.T, f *rig.Fixture) {
+			// The first check sets and clears the boot override. Every later write fails.
 			f.Fail(fakes.PowerSetBoot.On(node).After(2).Times(1000), lifecycle.Denied)
-			require.ErrorIs(t, ncn.Rebuild(t.Context(), f.Site.Host(node), role), lifecycle.Denied)
+
+			require.ErrorIs(t, ncn.Rebuild(t.Context(), f.Site.Host(node), rig.RoleByName(node)), lifecycle.Denied)
+
 			rig.RequireNotErased(t, f.Cluster, node)
 		})
 	}
@@ -82,32 +89,36 @@ func TestCanReturn(t *testing.T) {
 		}
 		require.Empty(t, f.Calls())
 	})
+
 	rig.Subtest(t, "unknown images", rig.CSMWithSpares(fakes.CSM12), func(t *testing.T, f *rig.Fixture) {
 		f.RemoveBootImage("boot-images/" + rig.UnnamedImage)
-		for _, image := range []ncn.Option{
+		images := []ncn.Option{
 			ncn.Image("ncn-images/k8s", "0.1.1100"), ncn.Image("boot-images", rig.UnnamedImage),
-		} {
+		}
+
+		for _, image := range images {
 			require.ErrorIs(t, ncn.CheckBootable(t.Context(), f.Site.Host("ncn-w001"), image), lifecycle.Precondition)
 			_, err := rig.PlanHost(t.Context(), f.Site.Host("ncn-w001"), ncn.OpRebuild, ncn.Worker, image)
 			require.ErrorIs(t, err, lifecycle.Precondition)
 		}
 	})
+
 	rig.Subtest(t, "DHCP is down", rig.CSMWithSpares(fakes.CSM12), func(t *testing.T, f *rig.Fixture) {
 		f.Kubernetes().AddWorkload(memkube.Workload{
 			Kind: "Deployment", Namespace: "services", Name: "cray-dhcp-kea", Replicas: 1, On: []string{"ncn-w002"},
 			Labels: map[string]string{"app.kubernetes.io/name": "cray-dhcp-kea"},
 		})
-		require.NoError(
-			t,
-			power.TurnOff(fakes.AllowUnsafe(t.Context()), f.Power(), rig.BMCOfNode(f.Cluster, "ncn-w002")),
-		)
+		rig.TurnOff(t, f.Cluster, "ncn-w002")
+
 		time.Sleep(2 * time.Minute)
 		require.ErrorIs(t, ncn.CheckBootable(t.Context(), f.Site.Host("ncn-w001")), lifecycle.Unavailable)
-		time.Sleep(10 * time.Minute)
+
+		time.Sleep(10 * time.Minute) // until the pod has moved
 		require.NoError(t, ncn.CheckBootable(t.Context(), f.Site.Host("ncn-w001")))
 	})
 }
 
+// A storage image is recognized by its name, or because a storage node uses it.
 func TestStorageImageIsRefusedForAWorker(t *testing.T) {
 	image := ncn.Image("boot-images", rig.UnnamedImage)
 	for _, by := range []string{"name", "use"} {
@@ -117,11 +128,10 @@ func TestStorageImageIsRefusedForAWorker(t *testing.T) {
 			} else {
 				require.NoError(t, ncn.SetBootParameters(t.Context(), f.Site.Host("ncn-s003"), image))
 			}
-			require.ErrorIs(
-				t,
-				ncn.Rebuild(t.Context(), f.Site.Host("ncn-w002"), ncn.Worker, image),
-				lifecycle.Precondition,
-			)
+
+			err := ncn.Rebuild(t.Context(), f.Site.Host("ncn-w002"), ncn.Worker, image)
+
+			require.ErrorIs(t, err, lifecycle.Precondition)
 			rig.RequireNotErased(t, f.Cluster, "ncn-w002")
 			require.NoError(t, ncn.CheckBootable(t.Context(), f.Site.Host("ncn-s001"), image))
 		})
@@ -131,15 +141,14 @@ func TestStorageImageIsRefusedForAWorker(t *testing.T) {
 func TestWorkerIsNotErasedWhileItsSourcesAreOff(t *testing.T) {
 	for _, source := range []string{"ncn-m001", "ncn-s001"} {
 		rig.Subtest(t, source, rig.CSMWithSpares(fakes.CSM12), func(t *testing.T, f *rig.Fixture) {
-			require.NoError(
-				t,
-				power.TurnOff(fakes.AllowUnsafe(t.Context()), f.Power(), rig.BMCOfNode(f.Cluster, source)),
-			)
+			rig.TurnOff(t, f.Cluster, source)
+
 			err := ncn.Rebuild(t.Context(), f.Site.Host("ncn-w002"), ncn.Worker)
+
 			require.ErrorIs(t, err, lifecycle.Precondition)
 			require.ErrorContains(t, err, source)
 			rig.RequireNotErased(t, f.Cluster, "ncn-w002")
-			require.NoError(t, ncn.CheckBootable(t.Context(), f.Site.Host(source)), "its own fault")
+			require.NoError(t, ncn.CheckBootable(t.Context(), f.Site.Host(source)), "the source itself can boot")
 		})
 	}
 }
@@ -148,23 +157,23 @@ func TestRebootWithoutS3(t *testing.T) {
 	const node = "ncn-w002"
 	rig.Subtest(t, "a healthy node stays on", rig.CSMWithSpares(fakes.CSM12), func(t *testing.T, f *rig.Fixture) {
 		stopBalancers(f.Cluster, "")
+
 		require.ErrorIs(t, ncn.Reboot(t.Context(), f.Site.Host(node)), lifecycle.Unavailable)
+
 		rig.RequireNotErased(t, f.Cluster, node)
 	})
-	rig.Subtest(
-		t,
-		"an erased node boots when S3 is back",
-		rig.CSMWithSpares(fakes.CSM12),
-		func(t *testing.T, f *rig.Fixture) {
-			require.NoError(t, ncn.Drain(t.Context(), f.Site.Host(node)))
-			require.NoError(t, ncn.Wipe(t.Context(), f.Site.Host(node), ncn.Worker))
-			stopBalancers(f.Cluster, "")
-			began := time.Now()
-			time.AfterFunc(20*time.Minute, func() { stopBalancers(f.Cluster, "ncn-s001") })
-			require.NoError(t, ncn.Reboot(t.Context(), f.Site.Host(node)))
-			require.Greater(t, time.Since(began), 20*time.Minute)
-		},
-	)
+
+	rig.Subtest(t, "an erased node waits for S3", rig.CSMWithSpares(fakes.CSM12), func(t *testing.T, f *rig.Fixture) {
+		require.NoError(t, ncn.Drain(t.Context(), f.Site.Host(node)))
+		require.NoError(t, ncn.Wipe(t.Context(), f.Site.Host(node), ncn.Worker))
+		stopBalancers(f.Cluster, "")
+		began := time.Now()
+		time.AfterFunc(20*time.Minute, func() { stopBalancers(f.Cluster, "ncn-s001") })
+
+		require.NoError(t, ncn.Reboot(t.Context(), f.Site.Host(node)))
+
+		require.Greater(t, time.Since(began), 20*time.Minute)
+	})
 }
 
 func TestKilledDuringTheBMCCheck(t *testing.T) {
@@ -183,10 +192,12 @@ func TestKilledDuringTheBMCCheck(t *testing.T) {
 				f.OnCall(func(fakes.Call) error { return errors.New("killed") }, nil)
 				return errors.New("killed")
 			})
+
 			p, err := rig.PlanHost(ctx, f.Site.Host(node), ncn.OpRebuild, ncn.Worker)
 			require.NoError(t, err)
 			require.Error(t, engine.Run(ctx, p, engine.WithJournal(first)))
 			f.OnCall(nil, nil)
+
 			if then == "cancel" {
 				require.NoError(t, engine.Cancel(t.Context(), p.ID, rig.PlannerOf(f.Site), "test",
 					engine.WithJournal(f.Journal())))
@@ -194,39 +205,40 @@ func TestKilledDuringTheBMCCheck(t *testing.T) {
 				removeFirstImages(f.Cluster)
 				require.ErrorIs(t, rig.ResumeRun(t.Context(), f.Site, p.ID), lifecycle.Incomplete)
 			}
+
 			rig.RequireNotErased(t, f.Cluster, node)
 		})
 	}
 }
 
 func TestComputeImageIsRefused(t *testing.T) {
-	for _, node := range []string{rig.Worker} {
-		rig.Subtest(t, node, rig.CSM(fakes.CSM16), func(t *testing.T, f *rig.Fixture) {
-			f.AddBootImage("boot-images/"+rig.UnnamedImage, "compute-csm-1.5-6.1.86-x86_64")
-			require.ErrorIs(
-				t,
-				ncn.Rebuild(t.Context(), f.Site.Host(node), ncn.Worker, ncn.Image("boot-images", rig.UnnamedImage)),
-				lifecycle.Precondition,
-			)
-			rig.RequireNotErased(t, f.Cluster, node)
-		})
-	}
+	const node = rig.Worker
+	rig.Run(t, rig.CSM(fakes.CSM16), func(t *testing.T, f *rig.Fixture) {
+		f.AddBootImage("boot-images/"+rig.UnnamedImage, "compute-csm-1.5-6.1.86-x86_64")
+
+		err := ncn.Rebuild(t.Context(), f.Site.Host(node), ncn.Worker, ncn.Image("boot-images", rig.UnnamedImage))
+
+		require.ErrorIs(t, err, lifecycle.Precondition)
+		rig.RequireNotErased(t, f.Cluster, node)
+	})
 }
 
 func TestImageOfCSM13NeedsEvidence(t *testing.T) {
-	for _, node := range []string{rig.Master} {
-		rig.Subtest(t, node, rig.CSM(fakes.CSM16), func(t *testing.T, f *rig.Fixture) {
-			require.NoError(t, bss.Update(t.Context(), f.BSS(), f.Machine(node).XName(), func(e *bss.Entry) error {
-				const dir = "s3://boot-images/k8s/0.3.599/"
-				p := bss.ParseParams(e.Params)
-				err := p.Set("metal.server", dir+"rootfs")
-				e.Params, e.Kernel, e.Initrd = p.String(), dir+"kernel", dir+"initrd"
-				return err
-			}))
-			require.ErrorIs(t, ncn.Rebuild(t.Context(), f.Site.Host(node), ncn.Master), lifecycle.Precondition)
-			rig.RequireNotErased(t, f.Cluster, node)
-			encryptSecrets(t, f.Cluster, "d857.yaml")
-			require.ErrorContains(t, ncn.CheckBootable(t.Context(), f.Site.Host(node)), "encrypt")
-		})
-	}
+	const node = rig.Master
+	rig.Run(t, rig.CSM(fakes.CSM16), func(t *testing.T, f *rig.Fixture) {
+		require.NoError(t, bss.Update(t.Context(), f.BSS(), f.Machine(node).XName(), func(e *bss.Entry) error {
+			const dir = "s3://boot-images/k8s/0.3.599/"
+			p := bss.ParseParams(e.Params)
+			err := p.Set("metal.server", dir+"rootfs")
+			e.Params = p.String()
+			e.Kernel, e.Initrd = dir+"kernel", dir+"initrd"
+			return err
+		}))
+
+		require.ErrorIs(t, ncn.Rebuild(t.Context(), f.Site.Host(node), ncn.Master), lifecycle.Precondition)
+		rig.RequireNotErased(t, f.Cluster, node)
+
+		encryptSecrets(t, f.Cluster, "d857.yaml")
+		require.ErrorContains(t, ncn.CheckBootable(t.Context(), f.Site.Host(node)), "encrypt")
+	})
 }

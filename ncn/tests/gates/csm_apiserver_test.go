@@ -15,6 +15,7 @@ import (
 
 const encryptionDir = "/etc/cray/kubernetes/encryption/"
 
+// encryptSecrets gives each master an encryption key, and points current.yaml at link.
 func encryptSecrets(t *testing.T, cluster *fakes.Cluster, link string) (masters []string) {
 	masters = []string{"ncn-m001", "ncn-m002", "ncn-m003"}
 	cluster.RegisterSecret("dGVzdA==")
@@ -28,12 +29,16 @@ func encryptSecrets(t *testing.T, cluster *fakes.Cluster, link string) (masters 
 }
 
 func TestUpgradeKeepsEncryptionKeys(t *testing.T) {
-	for name, link := range map[string]string{
+	tests := map[string]string{
 		"relative link": "d857.yaml", "absolute link": encryptionDir + "d857.yaml",
-	} {
+	}
+
+	for name, link := range tests {
 		rig.Subtest(t, name, rig.CSMWithSpares(fakes.CSM12), func(t *testing.T, f *rig.Fixture) {
 			masters := encryptSecrets(t, f.Cluster, link)
+
 			require.NoError(t, ncn.Upgrade(t.Context(), f.Site, masters, ncn.Image("boot-images", rig.UnnamedImage)))
+
 			for _, m := range masters {
 				current, err := fakeaccess.MachineOf(f.Machine(m)).Lstat(encryptionDir + "current.yaml")
 				require.NoError(t, err)
@@ -52,16 +57,21 @@ func TestAPIServerMustReadSecrets(t *testing.T) {
 		for _, operation := range []rig.Operation{ncn.Backup, ncn.Drain, ncn.PrepareEtcd, ncn.Wipe, ncn.Reboot} {
 			require.NoError(t, operation(t.Context(), f.Site.Host(node), ncn.Master))
 		}
+
 		require.ErrorContains(t, ncn.PostRebuildKube(t.Context(), f.Site.Host(node)), "restore operation")
+
 		require.NoError(t, ncn.Restore(t.Context(), f.Site.Host(node)))
 		require.True(t, fakeaccess.MachineOf(f.Machine(node)).CanDecryptSecrets())
 		require.NoError(t, ncn.PostRebuildKube(t.Context(), f.Site.Host(node)))
 	})
+
 	rig.Subtest(t, "the restart has no effect", rig.CSMWithSpares(fakes.CSM12), func(t *testing.T, f *rig.Fixture) {
 		encryptSecrets(t, f.Cluster, "d857.yaml")
 		f.Ignore(fakes.Exec.Command("csm.api-restart"))
+
 		require.ErrorIs(t, ncn.Rebuild(t.Context(), f.Site.Host(node), ncn.Master), lifecycle.Timeout)
 		require.True(t, rig.KubeNode(t, f.Kubernetes(), node).Unschedulable)
+
 		require.NoError(t, ncn.PostRebuildKube(t.Context(), f.Site.Host(node)))
 		require.True(t, fakeaccess.MachineOf(f.Machine(node)).CanDecryptSecrets())
 		require.False(t, rig.KubeNode(t, f.Kubernetes(), node).Unschedulable)

@@ -23,12 +23,12 @@ func failPullsOn(cluster *fakes.Cluster, kinds map[string]lifecycle.Kind) {
 }
 
 // pinWrongHostKey makes the controller refuse the node's host key, and returns the repair.
-func pinWrongHostKey(t *testing.T, cluster *fakes.Cluster, s *ncn.Site, name string) (repair func()) {
-	node, err := s.Inventory.Node(t.Context(), name)
-	require.NoError(t, err)
+func pinWrongHostKey(f *rig.Fixture, name string) (repair func()) {
+	node, err := f.Site.Inventory.Node(f.T.Context(), name)
+	require.NoError(f.T, err)
 	pinKeyOf := func(owner string) {
-		keys := []string{cluster.Machine(owner).PublicHostKey()}
-		require.NoError(t, cluster.Exec().SetHostKeys(t.Context(), node, keys))
+		keys := []string{f.Machine(owner).PublicHostKey()}
+		require.NoError(f.T, f.Exec().SetHostKeys(f.T.Context(), node, keys))
 	}
 	pinKeyOf("ncn-m001")
 	return func() { pinKeyOf(name) }
@@ -36,9 +36,11 @@ func pinWrongHostKey(t *testing.T, cluster *fakes.Cluster, s *ncn.Site, name str
 
 func TestNexusImagesFailAtOnceOnARefusedHostKey(t *testing.T) {
 	rig.Run(t, rig.CSM(fakes.CSM16), func(t *testing.T, f *rig.Fixture) {
-		pinWrongHostKey(t, f.Cluster, f.Site, "ncn-w003")
+		pinWrongHostKey(f, "ncn-w003")
 		began := time.Now()
+
 		err := ncn.Rebuild(t.Context(), f.Site.Host("ncn-w001"), ncn.Worker)
+
 		require.Equal(t, lifecycle.Denied, lifecycle.KindOf(err), err)
 		require.ErrorContains(t, err, "the host key of ncn-w003")
 		require.NotContains(t, err.Error(), "try crictl")
@@ -52,7 +54,9 @@ func TestNexusImagesFailAtOnceOnARefusedLoginBesideAnOutage(t *testing.T) {
 			"ncn-w002": lifecycle.Unavailable, "ncn-w003": lifecycle.Unauthenticated,
 		})
 		began := time.Now()
+
 		err := ncn.Rebuild(t.Context(), f.Site.Host("ncn-w001"), ncn.Worker)
+
 		require.Equal(t, lifecycle.Unauthenticated, lifecycle.KindOf(err), err)
 		require.ErrorContains(t, err, "ncn-w003")
 		require.Less(t, time.Since(began), time.Minute)
@@ -64,13 +68,15 @@ func TestNexusImagesWaitForTheHostKeyOfAWorkerWithAnOpenRun(t *testing.T) {
 	rig.Run(t, rig.CSM(fakes.CSM16), func(t *testing.T, f *rig.Fixture) {
 		rig.StopOpAfter(t, "wait-capacity", ncn.Reboot, f.Site.Host("ncn-w003"))
 
-		repair, repaired := pinWrongHostKey(t, f.Cluster, f.Site, "ncn-w003"), time.Now().Add(10*time.Minute)
+		repair := pinWrongHostKey(f, "ncn-w003")
+		repaired := time.Now().Add(10 * time.Minute)
 		f.OnCall(func(c fakes.Call) error {
 			if c.Name == "csm.pull-image" && time.Now().After(repaired) {
 				repair()
 			}
 			return nil
 		}, nil)
+
 		require.NoError(t, ncn.Rebuild(t.Context(), f.Site.Host("ncn-w001"), ncn.Worker))
 	})
 }
@@ -78,13 +84,18 @@ func TestNexusImagesWaitForTheHostKeyOfAWorkerWithAnOpenRun(t *testing.T) {
 func TestNexusImagesWaitNamesTheFailureAndCanBeStopped(t *testing.T) {
 	rig.Run(t, rig.CSM(fakes.CSM16), func(t *testing.T, f *rig.Fixture) {
 		failPullsOn(f.Cluster, map[string]lifecycle.Kind{"ncn-w003": lifecycle.Unavailable})
-		stop, began, lastWait := make(chan struct{}), time.Now(), ""
+		began := time.Now()
+		stop := make(chan struct{})
 		time.AfterFunc(10*time.Minute, func() { close(stop) })
-		err := rig.NewJobService(f.Site).With(lifecycle.WithStop(stop), lifecycle.WithObserver(func(e lifecycle.Event) {
+		var lastWait string
+		jobs := f.Jobs().With(lifecycle.WithStop(stop), lifecycle.WithObserver(func(e lifecycle.Event) {
 			if e.Type == lifecycle.EventWait && e.Step != "" {
 				lastWait = e.Detail
 			}
-		})).Run(t.Context(), ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{"ncn-w001"}, Role: ncn.Worker})
+		}))
+
+		err := jobs.Run(t.Context(), ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{"ncn-w001"}, Role: ncn.Worker})
+
 		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err), err)
 		require.Less(t, time.Since(began), 12*time.Minute)
 		require.Regexp(t, `^[^\n]*ncn-w003: cannot pull [^\n]*injected failure[^\n]*$`, lastWait)

@@ -14,7 +14,7 @@ import (
 )
 
 // With kubeadm 1.33, a master's kubelet reports through the local API server, which uses only the
-// local etcd member. When that member fails, the kubelet falls silent, but its Node and its etcd
+// local etcd member. When that member fails, its heartbeats stop, but its Node and its etcd
 // pod stay Ready for most of a minute. Missing heartbeats are the only sign in Kubernetes.
 func TestMasterIsNotRebootedWhileAnotherSendsNoHeartbeats(t *testing.T) {
 	for name, noBMC := range map[string]bool{"by command": true, "by BMC": false} {
@@ -55,7 +55,8 @@ func TestSilentKubeletDoesNotDelayAMasterIfEtcdCanBeAsked(t *testing.T) {
 func TestHealthyMastersPassTheHeartbeatCheckAtAnyPollInterval(t *testing.T) {
 	for _, interval := range []time.Duration{time.Second, 4 * time.Minute} {
 		rig.Subtest(t, interval.String(), rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
-			f.Site.Etcd, f.Site.PollInterval = nil, interval
+			f.Site.Etcd = nil
+			f.Site.PollInterval = interval
 
 			require.NoError(t, ncn.Reboot(t.Context(), f.Site.Host("master1")))
 		})

@@ -35,8 +35,10 @@ func TestCephToleranceDoesNotListAllNodes(t *testing.T) {
 		require.ErrorIs(t, err, lifecycle.NotFound)
 		require.Zero(t, api.lists.Load())
 	})
+
 	rig.Subtest(t, "with Ceph", rig.SmallestCSM(), func(t *testing.T, f *rig.Fixture) {
-		api, storage := &nodeListCounter{API: f.Kube()}, map[string]lifecycle.Node{}
+		api := &nodeListCounter{API: f.Kube()}
+		storage := map[string]lifecycle.Node{}
 		for _, name := range []string{"ncn-s001", "ncn-s002", "ncn-s003"} {
 			require.NoError(t, api.CreateNode(t.Context(), kube.Node{Meta: kube.Meta{Name: name}}))
 			storage[name] = lifecycle.Node{Role: lifecycle.Storage}
