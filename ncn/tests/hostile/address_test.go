@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 	"regexp"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -26,8 +25,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/sshrun"
 )
 
-// newSSHSite has its inventory from Kubernetes, and known_hosts by address, as ssh-keyscan writes
-// it. The last result has the address of each node.
+// newSSHSite returns a site that uses real SSH, and each node's address. Its inventory comes from
+// Kubernetes, and its known_hosts file lists addresses, as ssh-keyscan writes it.
 func newSSHSite(t *testing.T) (*fakes.Cluster, *ncn.Site, map[string]string) {
 	cluster := fakes.NewCluster(t, fakes.Layout{Kubeadm: true, Masters: 3, Workers: 3, Fast: true})
 	_, key, _ := ed25519.GenerateKey(nil)
@@ -55,15 +54,16 @@ func newSSHSite(t *testing.T) (*fakes.Cluster, *ncn.Site, map[string]string) {
 
 // A kubelet writes the status of its own Node, and copies the address and boot ID of a master.
 func TestWorkerCannotRedirectItsRebootToAMaster(t *testing.T) {
-	w, site, addrs := newSSHSite(t)
-	w.Machine("master3").Crash()
-	boot := w.Machine("master1").BootID()
-	w.Kubernetes().ChangeNode("worker2", func(n *kube.Node) { n.Address, n.BootID = addrs["master1"], boot })
+	cluster, site, addrs := newSSHSite(t)
+	cluster.Machine("master3").Crash()
+	boot := cluster.Machine("master1").BootID()
+	cluster.Kubernetes().ChangeNode("worker2", func(n *kube.Node) { n.Address, n.BootID = addrs["master1"], boot })
 
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	require.ErrorIs(t, ncn.Reboot(ctx, site.Host("worker2")), lifecycle.Precondition)
-	require.Equal(t, boot, w.Machine("master1").BootID())
+
+	require.Equal(t, boot, cluster.Machine("master1").BootID())
 }
 
 // The zone of an IPv6 address may be any text, and the refusal of an unknown host key has a command
@@ -74,136 +74,151 @@ func TestAddressOfAWorkerPutsNoCodeIntoAdvice(t *testing.T) {
 	node := lifecycle.Node{Name: "worker2", Addr: net.JoinHostPort("::ffff:127.0.0.1%$(id)", port)}
 
 	_, err := site.Exec.Run(t.Context(), node, lifecycle.Command{Name: "true", Script: "true"})
+
 	command := regexp.MustCompile("ssh-keyscan [^`]*").FindString(fmt.Sprint(err))
 	require.Contains(t, command, "$(id)")
 	require.NotContains(t, regexp.MustCompile(`'[^']*'`).ReplaceAllString(command, ""), "$(id)")
 }
 
-// routedCluster has its inventory from Kubernetes. The address of each machine is its name, and a
-// command goes to whichever machine has the node's address.
-type routedCluster struct {
-	*fakes.Cluster
-	site *ncn.Site
-	// misrouted are the commands that have reached another machine, except for ncn.inspect.
-	misrouted []string
-}
+// routeByAddress gives the site an inventory from Kubernetes, and sends each command to whichever
+// machine has the node's address. A machine's address is its name, and it reports hostname, in
+// which $1 is that name. The result lists the commands other than ncn.inspect that have reached
+// the wrong machine.
+func routeByAddress(f *rig.Fixture, hostname string) (misrouted *[]string) {
+	for _, m := range f.Machines() {
+		f.Kubernetes().ChangeNode(m.Name(), func(n *kube.Node) { n.Address = m.Name() })
+	}
+	f.Site.Inventory = kube.Inventory{API: f.Kube()}
 
-// onRoutedCluster replaces the hostname of each machine by the template, in which $1 is its name.
-func onRoutedCluster(t *testing.T, name, hostname string, test func(*testing.T, *routedCluster)) {
-	t.Run(name, func(t *testing.T) {
-		synctest.Test(t, func(t *testing.T) {
-			cluster := fakes.NewCluster(t, rig.PlainLayout())
-			c := &routedCluster{Cluster: cluster, site: cluster.Site()}
-			for _, m := range cluster.Machines() {
-				cluster.Kubernetes().ChangeNode(m.Name(), func(n *kube.Node) { n.Address = m.Name() })
+	var commands []string
+	hostnameLine := regexp.MustCompile(`(?m)^hostname (.*)$`)
+	route := func(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
+		if node.Addr != "" && node.Addr != node.Name {
+			node.Name = node.Addr
+			if cmd.Name != "ncn.inspect" {
+				commands = append(commands, cmd.Name)
 			}
-			hostnameLine := regexp.MustCompile(`(?m)^hostname (.*)$`)
-			c.site.Inventory = kube.Inventory{API: cluster.Kube()}
-			c.site.Exec = rig.ExecFunc(
-				func(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
-					if node.Addr != "" && node.Addr != node.Name {
-						node.Name = node.Addr
-						if cmd.Name != "ncn.inspect" {
-							c.misrouted = append(c.misrouted, cmd.Name)
-						}
-					}
-					out, err := cluster.Exec().Run(ctx, node, cmd)
-					out.Stdout = hostnameLine.ReplaceAll(out.Stdout, []byte("hostname "+hostname))
-					return out, err
-				})
-			time.Sleep(time.Hour)
-			test(t, c)
-		})
-	})
+		}
+		out, err := f.Exec().Run(ctx, node, cmd)
+		out.Stdout = hostnameLine.ReplaceAll(out.Stdout, []byte("hostname "+hostname))
+		return out, err
+	}
+	f.Site.Exec = rig.ExecFunc(route)
+
+	time.Sleep(time.Hour)
+	return &commands
 }
 
-// impersonate makes the kubelet of worker2 report the address and the boot ID of the victim.
-func (c *routedCluster) impersonate(victim string) {
-	boot := c.Machine(victim).BootID()
-	c.Kubernetes().ChangeNode("worker2", func(n *kube.Node) { n.Address, n.BootID = victim, boot })
+// impersonate makes the attacker's kubelet report the address and the boot ID of the victim.
+func impersonate(f *rig.Fixture, attacker, victim string) {
+	boot := f.Machine(victim).BootID()
+	f.Kubernetes().ChangeNode(attacker, func(n *kube.Node) { n.Address, n.BootID = victim, boot })
 }
 
-func forEachNaming(t *testing.T, test func(*testing.T, *routedCluster)) {
-	onRoutedCluster(t, "hostname is the Node's name", "$1", test)
-	onRoutedCluster(t, "hostname has a domain", "$1.example.com", test)
-	onRoutedCluster(t, "hostname is overridden", "localhost", test)
+// hostnames lists the ways in which a machine's hostname can relate to its Node's name.
+func hostnames() map[string]string {
+	return map[string]string{
+		"hostname is the Node's name": "$1",
+		"hostname has a domain":       "$1.example.com",
+		"hostname is overridden":      "localhost",
+	}
 }
 
 func TestNoOperationFollowsAForgedAddress(t *testing.T) {
-	forEachNaming(t, func(t *testing.T, c *routedCluster) {
-		ctx, host := t.Context(), c.site.Host("worker2")
-		require.NoError(t, ncn.Backup(ctx, host))
-		for _, victim := range []string{"master1", "worker3"} {
-			c.impersonate(victim)
-			_, execErr := host.Exec(ctx, lifecycle.Command{Name: "site.own", Script: "true"})
-			for _, err := range []error{
-				execErr, ncn.Backup(ctx, host), ncn.Restore(ctx, host), ncn.Reboot(ctx, host),
-				ncn.Reboot(ctx, host, ncn.NoDrain()), ncn.Reboot(ctx, host, ncn.Spec{If: "reboot-required"}),
-			} {
-				require.ErrorIs(t, err, lifecycle.Precondition)
+	for name, hostname := range hostnames() {
+		rig.Subtest(t, name, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+			misrouted := routeByAddress(f, hostname)
+			ctx := t.Context()
+			host := f.Site.Host("worker2")
+			require.NoError(t, ncn.Backup(ctx, host))
+
+			for _, victim := range []string{"master1", "worker3"} {
+				impersonate(f, "worker2", victim)
+
+				_, execErr := host.Exec(ctx, lifecycle.Command{Name: "site.own", Script: "true"})
+				errs := []error{
+					execErr, ncn.Backup(ctx, host), ncn.Restore(ctx, host), ncn.Reboot(ctx, host),
+					ncn.Reboot(ctx, host, ncn.NoDrain()), ncn.Reboot(ctx, host, ncn.Spec{If: "reboot-required"}),
+				}
+
+				for _, err := range errs {
+					require.ErrorIs(t, err, lifecycle.Precondition)
+				}
+				require.Empty(t, *misrouted)
 			}
-			require.Empty(t, c.misrouted)
-		}
-	})
+		})
+	}
 }
 
 // The machine of master1 has a hostname whose first label is the name of the compromised worker.
 func TestForgedAddressOfAMachineWithTheSameShortNameIsRefused(t *testing.T) {
-	onRoutedCluster(t, "master1", "worker2.control.example", func(t *testing.T, c *routedCluster) {
-		c.Kubernetes().ChangeNode("worker2", func(n *kube.Node) { n.Address = "master1" })
+	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+		misrouted := routeByAddress(f, "worker2.control.example")
+		f.Kubernetes().ChangeNode("worker2", func(n *kube.Node) { n.Address = "master1" })
 
-		_, err := c.site.Host("worker2").Exec(t.Context(), lifecycle.Command{Name: "site.patch", Script: "true"})
+		_, err := f.Site.Host("worker2").Exec(t.Context(), lifecycle.Command{Name: "site.patch", Script: "true"})
 
-		require.Empty(t, c.misrouted)
+		require.Empty(t, *misrouted)
 		require.ErrorIs(t, err, lifecycle.Precondition)
 	})
 }
 
-// A machine that is no Node, such as a file server, may be in known_hosts too.
+// A machine that is not a Node, such as a file server, may be in known_hosts too.
 func TestForgedAddressOfAMachineOutsideKubernetesIsRefused(t *testing.T) {
-	forEachNaming(t, func(t *testing.T, c *routedCluster) {
-		victim, _ := c.Kubernetes().Node("worker3")
-		require.NoError(t, c.Kube().DeleteNode(t.Context(), victim.Name, victim.UID))
-		c.Kubernetes().ChangeNode("worker2", func(n *kube.Node) { n.Address = victim.Name })
+	for name, hostname := range hostnames() {
+		rig.Subtest(t, name, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+			misrouted := routeByAddress(f, hostname)
+			victim, _ := f.Kubernetes().Node("worker3")
+			require.NoError(t, f.Kube().DeleteNode(t.Context(), victim.Name, victim.UID))
+			f.Kubernetes().ChangeNode("worker2", func(n *kube.Node) { n.Address = victim.Name })
 
-		require.Error(t, ncn.Backup(t.Context(), c.site.Host("worker2")))
-		require.Empty(t, c.misrouted)
-	})
+			require.Error(t, ncn.Backup(t.Context(), f.Site.Host("worker2")))
+
+			require.Empty(t, *misrouted)
+		})
+	}
 }
 
-// Host.Exec asks the inventory again for each command.
+// Host.Exec reads the inventory again for each command.
 func TestAddressThatChangesDuringARunIsCheckedAgain(t *testing.T) {
-	forEachNaming(t, func(t *testing.T, c *routedCluster) {
-		var execErr error
-		c.site.Actions = []ncn.Action{rig.AlwaysAction("patch", ncn.Drained, ncn.Func(
-			func(ctx context.Context, task ncn.Task) error {
-				c.impersonate("master1")
-				_, execErr = task.Host.Exec(ctx, lifecycle.Command{Name: "site.patch", Script: "true"})
-				return execErr
-			}))}
+	for name, hostname := range hostnames() {
+		rig.Subtest(t, name, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+			misrouted := routeByAddress(f, hostname)
+			var execErr error
+			f.Site.Actions = []ncn.Action{rig.AlwaysAction("patch", ncn.Drained, ncn.Func(
+				func(ctx context.Context, task ncn.Task) error {
+					impersonate(f, "worker2", "master1")
+					_, execErr = task.Host.Exec(ctx, lifecycle.Command{Name: "site.patch", Script: "true"})
+					return execErr
+				}))}
 
-		require.Error(t, ncn.Reboot(t.Context(), c.site.Host("worker2")))
-		require.ErrorIs(t, execErr, lifecycle.Precondition)
-		require.Empty(t, c.misrouted)
-	})
+			require.Error(t, ncn.Reboot(t.Context(), f.Site.Host("worker2")))
+
+			require.ErrorIs(t, execErr, lifecycle.Precondition)
+			require.Empty(t, *misrouted)
+		})
+	}
 }
 
 func TestForgedAddressInAStaticInventoryClosesTheGate(t *testing.T) {
-	forEachNaming(t, func(t *testing.T, c *routedCluster) {
-		c.impersonate("master1")
-		nodes, err := c.site.Inventory.Nodes(t.Context())
-		require.NoError(t, err)
-		c.site.Inventory = lifecycle.StaticInventory(nodes)
+	for name, hostname := range hostnames() {
+		rig.Subtest(t, name, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+			routeByAddress(f, hostname)
+			impersonate(f, "worker2", "master1")
+			nodes, err := f.Site.Inventory.Nodes(t.Context())
+			require.NoError(t, err)
+			f.Site.Inventory = lifecycle.StaticInventory(nodes)
 
-		require.ErrorIs(t, ncn.CheckSafeToDisrupt(t.Context(), c.site.Host("worker2")), lifecycle.Precondition)
-		require.NoError(t, ncn.CheckSafeToDisrupt(t.Context(), c.site.Host("master1")))
-	})
+			require.ErrorIs(t, ncn.CheckSafeToDisrupt(t.Context(), f.Site.Host("worker2")), lifecycle.Precondition)
+			require.NoError(t, ncn.CheckSafeToDisrupt(t.Context(), f.Site.Host("master1")))
+		})
+	}
 }
 
 func TestForgedAddressDefersOnlyItsOwnNode(t *testing.T) {
 	hosts := []string{"worker1", "worker2", "worker3", "master1"}
 	spec := ncn.Spec{Op: ncn.OpReboot, Hosts: hosts, Role: ncn.AnyRole}
-	for name, run := range map[string]func(context.Context, *ncn.Site) error{
+	tests := map[string]func(context.Context, *ncn.Site) error{
 		"job": func(ctx context.Context, site *ncn.Site) error {
 			return job.New(site.Journal, ncn.Kind(site)).Run(ctx, spec)
 		},
@@ -212,22 +227,28 @@ func TestForgedAddressDefersOnlyItsOwnNode(t *testing.T) {
 			_, err := timer.Run(ctx)
 			return err
 		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			forEachNaming(t, func(t *testing.T, c *routedCluster) {
-				boots := map[string]string{}
-				for _, name := range hosts {
-					boots[name] = c.Machine(name).BootID()
-					rig.PutFile(t, c.Cluster, name, "/run/reboot-required", "")
-				}
-				c.impersonate("master1")
+	}
 
-				require.ErrorIs(t, run(t.Context(), c.site), lifecycle.Deferred)
-				for _, name := range hosts {
-					require.Equal(t, name == "worker2", c.Machine(name).BootID() == boots[name], name)
-				}
-				require.Empty(t, c.misrouted)
-			})
+	for name, run := range tests {
+		t.Run(name, func(t *testing.T) {
+			for name, hostname := range hostnames() {
+				rig.Subtest(t, name, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+					misrouted := routeByAddress(f, hostname)
+					boots := map[string]string{}
+					for _, name := range hosts {
+						boots[name] = f.Machine(name).BootID()
+						rig.PutFile(t, f.Cluster, name, "/run/reboot-required", "")
+					}
+					impersonate(f, "worker2", "master1")
+
+					require.ErrorIs(t, run(t.Context(), f.Site), lifecycle.Deferred)
+
+					for _, name := range hosts {
+						require.Equal(t, name == "worker2", f.Machine(name).BootID() == boots[name], name)
+					}
+					require.Empty(t, *misrouted)
+				})
+			}
 		})
 	}
 }

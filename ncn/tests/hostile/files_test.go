@@ -5,7 +5,6 @@ import (
 	"io/fs"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -18,41 +17,44 @@ import (
 
 // Root on a worker writes the name of a master's backup into the mark of an interrupted restore.
 func TestWorkerDoesNotGetTheBackupOfAMaster(t *testing.T) {
-	for _, tt := range []struct{ master, worker, file string }{
-		{"ncn-m002", "ncn-w002", "/etc/cray/kubernetes/encryption/keys.yaml"},
-		{"master2", "worker2", "/etc/kubernetes/manifests/kube-vip.yaml"},
-	} {
-		t.Run(tt.worker, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				cluster := fakes.NewCluster(t, fakes.Layout{Kubeadm: tt.worker == "worker2", Masters: 3, Workers: 3})
-				ctx, site, worker := t.Context(), cluster.Site(), cluster.Machine(tt.worker)
-				host := site.Host(tt.worker)
-				time.Sleep(time.Hour)
-				rig.PutFile(t, cluster, tt.master, tt.file, "kind: Pod # only for masters")
-				require.NoError(t, ncn.Backup(ctx, site.Host(tt.master)))
-				require.NoError(t, ncn.Backup(ctx, host))
-				ofMaster, err := site.FindBackup(ctx, tt.master)
-				require.NoError(t, err)
-				ofWorker, err := site.FindBackup(ctx, tt.worker)
-				require.NoError(t, err)
+	tests := []struct{ master, worker, file string }{
+		{master: "ncn-m002", worker: "ncn-w002", file: "/etc/cray/kubernetes/encryption/keys.yaml"},
+		{master: "master2", worker: "worker2", file: "/etc/kubernetes/manifests/kube-vip.yaml"},
+	}
 
-				for _, name := range worker.ListPathsUnder("/root/.ssh") { // changed files would raise a question
-					_ = worker.Remove(name)
-				}
-				rig.PutFile(t, cluster, tt.worker, "/var/lib/lifecycle/files", "restoring "+ofMaster+" \n")
-				for _, err := range []error{ncn.Rebuild(ctx, host, ncn.Worker), ncn.Restore(ctx, host)} {
-					var refusal *ncn.ConsentError
-					require.ErrorAs(t, err, &refusal)
-					require.NotContains(t, refusal.Backup.Candidates, ofMaster)
-				}
-				require.NoError(t, ncn.Backup(ctx, host))
-				found, _ := site.FindBackup(ctx, tt.worker)
-				require.NotEqual(t, ofMaster, found)
+	for _, tt := range tests {
+		layout := fakes.Layout{Kubeadm: tt.worker == "worker2", Masters: 3, Workers: 3}
+		rig.Subtest(t, tt.worker, layout, func(t *testing.T, f *rig.Fixture) {
+			ctx := t.Context()
+			worker := f.Machine(tt.worker)
+			host := f.Site.Host(tt.worker)
+			time.Sleep(time.Hour)
+			rig.PutFile(t, f.Cluster, tt.master, tt.file, "kind: Pod # only for masters")
+			require.NoError(t, ncn.Backup(ctx, f.Site.Host(tt.master)))
+			require.NoError(t, ncn.Backup(ctx, host))
+			ofMaster, err := f.Site.FindBackup(ctx, tt.master)
+			require.NoError(t, err)
+			ofWorker, err := f.Site.FindBackup(ctx, tt.worker)
+			require.NoError(t, err)
 
-				require.NoError(t, ncn.Restore(ctx, host, ncn.FromBackup(ofWorker)))
-				got, _ := worker.ReadFile(tt.file)
-				require.NotContains(t, string(got), "only for masters")
-			})
+			for _, name := range worker.ListPathsUnder("/root/.ssh") { // changed files would need consent
+				_ = worker.Remove(name)
+			}
+			rig.PutFile(t, f.Cluster, tt.worker, "/var/lib/lifecycle/files", "restoring "+ofMaster+" \n")
+
+			for _, err := range []error{ncn.Rebuild(ctx, host, ncn.Worker), ncn.Restore(ctx, host)} {
+				var refusal *ncn.ConsentError
+				require.ErrorAs(t, err, &refusal)
+				require.NotContains(t, refusal.Backup.Candidates, ofMaster)
+			}
+
+			require.NoError(t, ncn.Backup(ctx, host))
+			found, _ := f.Site.FindBackup(ctx, tt.worker)
+			require.NotEqual(t, ofMaster, found)
+
+			require.NoError(t, ncn.Restore(ctx, host, ncn.FromBackup(ofWorker)))
+			got, _ := worker.ReadFile(tt.file)
+			require.NotContains(t, string(got), "only for masters")
 		})
 	}
 }
@@ -74,29 +76,35 @@ func (r orderRecorder) Check(ctx context.Context, o ncn.InstallOrder) error {
 	return r.Installer.Check(ctx, o)
 }
 
+// The worker inserts a command substitution into values that end up in the installer's order.
 func TestWorkerPutsNoCodeIntoAnOrder(t *testing.T) {
-	for name, tt := range map[string]struct{ command, before string }{
+	tests := map[string]struct{ command, before string }{
 		"UUID":  {"ncn.inspect", "\nuuid "},
 		"image": {"ncn.inspect", "\nimage-version "},
 		"disks": {"ncn.disks", `"wwn": "`},
-	} {
+	}
+
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 				n.PutText(ncn.StampFile, "order\ndebian\n12\n")
 				var values []string
 				n.Site.Installer = orderRecorder{n.Site.Installer, &values}
-				honest, hasForged := n.Site.Exec, false
+				honest := n.Site.Exec
+				hasForged := false
 				n.Site.Exec = rig.ExecFunc(
 					func(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
 						out, err := honest.Run(ctx, node, cmd)
 						text := string(out.Stdout)
 						if node.Name == n.Node && cmd.Name == tt.command && strings.Contains(text, tt.before) {
-							out.Stdout, hasForged = []byte(strings.ReplaceAll(text, tt.before, tt.before+"$(id)")), true
+							out.Stdout = []byte(strings.ReplaceAll(text, tt.before, tt.before+"$(id)"))
+							hasForged = true
 						}
 						return out, err
 					})
 
 				_, err := rig.PlanHost(t.Context(), n.Host(), ncn.OpRebuild, ncn.Worker)
+
 				if name != "UUID" { // the others are dropped, so the node can still be rebuilt
 					require.NoError(t, err)
 				}
@@ -116,6 +124,7 @@ func TestRebuildWithoutFilesRemovesTheStaticPodsOfAnAttacker(t *testing.T) {
 
 		require.NoError(t, n.Rebuild(ncn.FromBackup(ncn.NoFiles), ncn.Waive("static-pods", "compromised"),
 			ncn.Accept("file:"+manifest, "compromised")))
+
 		_, err := n.Machine.ReadFile(manifest)
 		require.ErrorIs(t, err, fs.ErrNotExist)
 	})

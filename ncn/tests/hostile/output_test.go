@@ -31,9 +31,11 @@ func respondWith(n *rig.KubeadmNode, command string, respond func(lifecycle.Comm
 func TestEndlessOutputOfAWorkerIsCutOff(t *testing.T) {
 	const floodBytes = 512 << 20
 	chunk := bytes.Repeat([]byte("x"), 1<<20)
-	for _, command := range []string{
+	commands := []string{
 		"ncn.pod-files", "ncn.changed-files", "ncn.checksums", "ncn.volumes", "ncn.unsaved",
-	} {
+	}
+
+	for _, command := range commands {
 		t.Run(command, func(t *testing.T) {
 			rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 				n.PutText("/etc/kubernetes/manifests/proxy.yaml", "kind: Pod")
@@ -50,6 +52,7 @@ func TestEndlessOutputOfAWorkerIsCutOff(t *testing.T) {
 				})
 
 				require.ErrorIs(t, n.Rebuild(), output.ErrTooLarge)
+
 				n.RequireOldSystem()
 			})
 		})
@@ -59,9 +62,11 @@ func TestEndlessOutputOfAWorkerIsCutOff(t *testing.T) {
 // Each response is small, but leads to a further file.
 func TestEndlessChainOfLinksIsCutOff(t *testing.T) {
 	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
-		padding, links := strings.Repeat("x", 1<<20), 0
+		padding := strings.Repeat("x", 1<<20)
+		links := 0
 		respondWith(n, "ncn.pod-files", func(cmd lifecycle.Command) error {
-			if links++; links > 512 {
+			links++
+			if links > 512 { // ends the test if the limit is missing
 				return lifecycle.Precondition
 			}
 			name := cmd.Args[len(cmd.Args)-1]

@@ -7,7 +7,6 @@ import (
 	"io"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -15,6 +14,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/internal/test/level"
+	"github.com/ncnkit/lifecycle/internal/test/rig"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -36,65 +36,64 @@ func (r *untypedRunner) Run(
 	return r.Runner.Run(ctx, node, cmd)
 }
 
+// The runner fails after more and more commands, until the reboot succeeds before the failure.
 func TestUntypedErrorOfARunnerIsReportedAsItIs(t *testing.T) {
 	stride := level.Sample[int64](7, 1)
+	layout := fakes.Layout{Kubeadm: true, Masters: 1, Workers: 2}
+
 	for name, hasBMC := range map[string]bool{"with a BMC": true, "without a BMC": false} {
 		for commands, isOver := int64(0), false; !isOver; commands += stride {
-			isOver = true
-			t.Run(fmt.Sprintf("%s after %d commands", name, commands), func(t *testing.T) {
-				synctest.Test(t, func(t *testing.T) {
-					cluster := fakes.NewCluster(t, fakes.Layout{Kubeadm: true, Masters: 1, Workers: 2})
-					succeed := func(*fakes.Machine, []string, io.Reader, io.Writer, io.Writer) error { return nil }
-					cluster.HandleCommand("action.own", succeed)
-					cluster.HandleCommand("check.gpu", succeed)
-					site, runner := cluster.Site(), &untypedRunner{Runner: cluster.Exec(), node: "worker1"}
-					runner.left.Store(commands)
-					site.Exec, site.Checks = runner, []ncn.Check{{Name: "gpu", Script: "probe"}}
-					site.Actions = []ncn.Action{
-						{Name: "own", Phase: ncn.Drained, Applies: ncn.Always, Do: ncn.Script{Run: "flash"}},
-					}
-					if !hasBMC {
-						site.Power = nil
-					}
+			isOver = true // in case -run skips the subtest
+			name := fmt.Sprintf("%s after %d commands", name, commands)
+			rig.Subtest(t, name, layout, func(t *testing.T, f *rig.Fixture) {
+				succeed := func(*fakes.Machine, []string, io.Reader, io.Writer, io.Writer) error { return nil }
+				f.HandleCommand("action.own", succeed)
+				f.HandleCommand("check.gpu", succeed)
+				runner := &untypedRunner{Runner: f.Exec(), node: "worker1"}
+				runner.left.Store(commands)
+				f.Site.Exec = runner
+				f.Site.Checks = []ncn.Check{{Name: "gpu", Script: "probe"}}
+				f.Site.Actions = []ncn.Action{
+					{Name: "own", Phase: ncn.Drained, Applies: ncn.Always, Do: ncn.Script{Run: "flash"}},
+				}
+				if !hasBMC {
+					f.Site.Power = nil
+				}
 
-					err := ncn.Reboot(t.Context(), site.Host("worker1"))
+				err := ncn.Reboot(t.Context(), f.Site.Host("worker1"))
 
-					if isOver = err == nil && commands > 0; !isOver {
-						require.ErrorIs(t, err, errAgent)
-						require.NotErrorIs(t, err, lifecycle.Timeout)
-						require.NotErrorIs(t, err, lifecycle.Unavailable)
-						require.NotContains(t, err.Error(), "unreachable")
-					}
-				})
+				isOver = err == nil && commands > 0
+				if !isOver {
+					require.ErrorIs(t, err, errAgent)
+					require.NotErrorIs(t, err, lifecycle.Timeout)
+					require.NotErrorIs(t, err, lifecycle.Unavailable)
+					require.NotContains(t, err.Error(), "unreachable")
+				}
 			})
 		}
 	}
 }
 
 func TestUntypedErrorOfARunnerDoesNotShowThatANodeIsDown(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 3})
-		site := cluster.Site()
-		require.NoError(t, ncn.Backup(t.Context(), site.Host("ncn-w002"), ncn.Worker))
-		cluster.Kubernetes().StopKubelet("ncn-w002")
+	rig.Run(t, fakes.Layout{Workers: 3}, func(t *testing.T, f *rig.Fixture) {
+		require.NoError(t, ncn.Backup(t.Context(), f.Site.Host("ncn-w002"), ncn.Worker))
+		f.Kubernetes().StopKubelet("ncn-w002")
 		time.Sleep(10 * time.Minute)
-		site.Exec = &untypedRunner{Runner: site.Exec, node: "ncn-w002"}
+		f.Site.Exec = &untypedRunner{Runner: f.Site.Exec, node: "ncn-w002"}
 
-		err := ncn.Rebuild(t.Context(), site.Host("ncn-w002"), ncn.Worker, ncn.Unreachable())
+		err := ncn.Rebuild(t.Context(), f.Site.Host("ncn-w002"), ncn.Worker, ncn.Unreachable())
 
 		require.ErrorIs(t, err, errAgent)
-		require.Equal(t, 1, cluster.Machine("ncn-w002").Generation())
+		require.Equal(t, 1, f.Machine("ncn-w002").Generation())
 	})
 }
 
 func TestForcedPowerOffNeedsNoWorkingRunner(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 3})
-		site := cluster.Site()
-		site.Exec = &untypedRunner{Runner: site.Exec, node: "ncn-w002"}
+	rig.Run(t, fakes.Layout{Workers: 3}, func(t *testing.T, f *rig.Fixture) {
+		f.Site.Exec = &untypedRunner{Runner: f.Site.Exec, node: "ncn-w002"}
 
-		require.NoError(t, ncn.PowerOff(t.Context(), site.Host("ncn-w002"), ncn.Spec{Force: "it overheats"}))
+		require.NoError(t, ncn.PowerOff(t.Context(), f.Site.Host("ncn-w002"), ncn.Spec{Force: "it overheats"}))
 
-		require.False(t, cluster.Machine("ncn-w002").IsUp())
+		require.False(t, f.Machine("ncn-w002").IsUp())
 	})
 }
