@@ -47,13 +47,14 @@ func TestKubernetesNodeIsNeverDisruptedUndrained(t *testing.T) {
 	for _, mistake := range mistakes {
 		rig.Subtest(t, fmt.Sprintf("%+v", mistake), rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
 			f.Site.Inventory = lifecycle.StaticInventory{{Name: "worker1", Role: mistake.role, BMC: "worker1-bmc"}}
+
 			if mistake.hasLockFile {
 				f.Site.LockFile = filepath.Join(t.TempDir(), "locks")
 			}
 			if !mistake.hasKube {
 				f.Site.Kube = nil
 			}
-			b := addBalancer(f.Site)
+			lb := addBalancer(f.Site)
 			requireRefusals := func() {
 				for _, op := range disruptiveOps() {
 					err := f.Run(op, "worker1")
@@ -66,7 +67,7 @@ func TestKubernetesNodeIsNeverDisruptedUndrained(t *testing.T) {
 			blockSSH(f)
 			requireRefusals()
 
-			require.Zero(t, b.leaves)
+			require.Zero(t, lb.leaves)
 			for _, call := range f.Calls() {
 				require.Equal(t, "configmaps", call.Name, "only the lock table is written")
 			}
@@ -75,18 +76,20 @@ func TestKubernetesNodeIsNeverDisruptedUndrained(t *testing.T) {
 }
 
 func TestHostThatJoinsAClusterAfterPlanningIsNotRebooted(t *testing.T) {
-	for name, join := range map[string]func(*rig.Fixture){
+	tests := map[string]func(*rig.Fixture){
 		"Kubernetes": func(f *rig.Fixture) { rig.PutFile(f.T, f.Cluster, "host1", "/etc/kubernetes/kubelet.conf", "") },
 		"Slurm":      func(f *rig.Fixture) { f.Machine("host1").AddService("slurmd", "/var/spool/slurmd") },
-	} {
+	}
+
+	for name, join := range tests {
 		rig.Subtest(t, name, sshOnly(1), func(t *testing.T, f *rig.Fixture) {
-			b := addBalancer(f.Site)
+			lb := addBalancer(f.Site)
 			f.After("action-leave", func() { join(f) })
 
 			require.Error(t, f.Reboot("host1"))
 
 			require.Empty(t, listRebooted(f))
-			requireAllInService(t, f, b)
+			requireAllInService(t, f, lb)
 		})
 	}
 }
@@ -128,12 +131,14 @@ func TestMislabeledStorageNodeIsRefused(t *testing.T) {
 
 func TestEachOperationWorksOrIsRefused(t *testing.T) {
 	supported := append(disruptiveOps(), ncn.OpPowerOn, ncn.OpValidate, ncn.OpUnlock, ncn.OpBackup)
-	for site, layout := range map[string]fakes.Layout{
+	tests := map[string]fakes.Layout{
 		"alone": {Standalone: 1}, "next to Kubernetes": {Standalone: 1, Masters: 1, Workers: 1},
-	} {
+	}
+
+	for site, layout := range tests {
 		for _, op := range ncn.Ops() {
 			rig.Subtest(t, site+"/"+string(op), layout, func(t *testing.T, f *rig.Fixture) {
-				b := addBalancer(f.Site)
+				lb := addBalancer(f.Site)
 
 				_, previewErr := f.Jobs().Preview(t.Context(), f.NewSpec(op, "host1"))
 				err := f.Run(op, "host1")
@@ -146,7 +151,7 @@ func TestEachOperationWorksOrIsRefused(t *testing.T) {
 				}
 				require.NoError(t, errors.Join(previewErr, err))
 				f.RunAll("host1", ncn.OpPowerOn, ncn.OpUnlock)
-				requireAllInService(t, f, b)
+				requireAllInService(t, f, lb)
 			})
 		}
 	}
@@ -201,7 +206,7 @@ func TestUnreachableHostIsCycledOnlyByForce(t *testing.T) {
 
 func TestAdviceAfterAPowerCycleReturnsTheHost(t *testing.T) {
 	rig.Run(t, fakes.Layout{Standalone: 1}, func(t *testing.T, f *rig.Fixture) {
-		b := addBalancer(f.Site)
+		lb := addBalancer(f.Site)
 		require.NoError(t, ncn.PowerCycle(t.Context(), f.Site.Host("host1"), ncn.WithID("j")))
 
 		advised := rig.SpecsAdvisedFor(t, f.Jobs(), "j", job.RemedySubmit)
@@ -209,13 +214,13 @@ func TestAdviceAfterAPowerCycleReturnsTheHost(t *testing.T) {
 		f.Wait(time.Hour)
 		require.NoError(t, f.Jobs().Run(t.Context(), advised[0]))
 
-		requireAllInService(t, f, b)
+		requireAllInService(t, f, lb)
 	})
 }
 
 func TestLoginWithoutRootIsRefusedBeforeAnyChange(t *testing.T) {
 	rig.Run(t, sshOnly(1), func(t *testing.T, f *rig.Fixture) {
-		b := addBalancer(f.Site)
+		lb := addBalancer(f.Site)
 		withoutSudo := func(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
 			result, err := f.Exec().Run(ctx, node, cmd)
 			if cmd.Name == "ncn.inspect" {
@@ -227,7 +232,7 @@ func TestLoginWithoutRootIsRefusedBeforeAnyChange(t *testing.T) {
 
 		require.ErrorIs(t, f.Reboot("host1"), lifecycle.Denied)
 
-		require.Zero(t, b.leaves)
+		require.Zero(t, lb.leaves)
 		require.Empty(t, f.Disruptions())
 	})
 }
@@ -283,7 +288,9 @@ func TestNothingPanicsWithoutKubernetes(t *testing.T) {
 
 // callEverything returns the error of each exported function that may use Site.Kube, by name.
 func callEverything(f *rig.Fixture, node string) map[string]error {
-	ctx, site, host := f.T.Context(), f.Site, f.Site.Host(node)
+	ctx := f.T.Context()
+	site := f.Site
+	host := f.Site.Host(node)
 	errorOf := func(_ any, err error) error { return err }
 	timer := ncn.Timer{Site: site, Spec: ncn.Spec{Op: ncn.OpReboot, Hosts: []string{node}}}
 	errs := map[string]error{

@@ -15,39 +15,37 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// onEachRole runs a subtest for one node of each role.
-func onEachRole(t *testing.T, test func(t *testing.T, f *rig.Fixture, node string)) {
-	for node, layout := range map[string]fakes.Layout{
+// nodeOfEachRole returns one node of each role, with a cluster that contains it.
+func nodeOfEachRole() map[string]fakes.Layout {
+	return map[string]fakes.Layout{
 		"host1": sshOnly(2), "worker1": rig.PlainLayout(), "master2": rig.PlainLayout(), "ncn-s002": rig.SmallestCSM(),
-	} {
-		rig.Subtest(t, node, layout, func(t *testing.T, f *rig.Fixture) {
-			f.PollLessOften()
-			test(t, f, node)
-		})
 	}
 }
 
 func TestHealthyNodeRejoins(t *testing.T) {
-	onEachRole(t, func(t *testing.T, f *rig.Fixture, node string) {
-		b := addBalancer(f.Site)
+	for node, layout := range nodeOfEachRole() {
+		rig.Subtest(t, node, layout, func(t *testing.T, f *rig.Fixture) {
+			f.PollLessOften()
+			lb := addBalancer(f.Site)
 
-		require.NoError(t, f.Reboot(node))
+			require.NoError(t, f.Reboot(node))
 
-		require.Equal(t, 1, b.leaves)
-		requireAllInService(t, f, b)
-	})
+			require.Equal(t, 1, lb.leaves)
+			requireAllInService(t, f, lb)
+		})
+	}
 }
 
 func TestRebuiltNodeRejoins(t *testing.T) {
 	for _, node := range []string{"worker1", "ncn-w002", "ncn-s002"} {
 		rig.Subtest(t, node, rig.LayoutWith(node), func(t *testing.T, f *rig.Fixture) {
 			f.PollLessOften()
-			b := addBalancer(f.Site)
+			lb := addBalancer(f.Site)
 
 			require.NoError(t, f.Run(ncn.OpRebuild, node))
 
-			require.Equal(t, 1, b.leaves)
-			requireAllInService(t, f, b)
+			require.Equal(t, 1, lb.leaves)
+			requireAllInService(t, f, lb)
 		})
 	}
 }
@@ -56,60 +54,69 @@ func TestNodeRejoinsAfterAStepByStepRebuild(t *testing.T) {
 	for _, node := range []string{"ncn-w002", "ncn-m002", "ncn-s002"} {
 		rig.Subtest(t, node, rig.SmallestCSM(), func(t *testing.T, f *rig.Fixture) {
 			f.PollLessOften()
-			b := addBalancer(f.Site)
+			lb := addBalancer(f.Site)
 
 			f.RunAll(node, f.FlowOf(node)...)
 
-			require.Positive(t, b.leaves)
-			requireAllInService(t, f, b)
+			require.Positive(t, lb.leaves)
+			requireAllInService(t, f, lb)
 		})
 	}
 }
 
 func TestUnhealthyNodeStaysOutUntilItIsUnlocked(t *testing.T) {
-	onEachRole(t, func(t *testing.T, f *rig.Fixture, node string) {
-		b := addBalancer(f.Site)
-		b.unhealthy = node
+	for node, layout := range nodeOfEachRole() {
+		rig.Subtest(t, node, layout, func(t *testing.T, f *rig.Fixture) {
+			f.PollLessOften()
+			lb := addBalancer(f.Site)
+			lb.unhealthy = node
 
-		require.Error(t, f.Reboot(node))
-		require.Error(t, f.Run(ncn.OpUnlock, node))
-		require.True(t, b.out[node])
+			require.Error(t, f.Reboot(node))
+			require.Error(t, f.Run(ncn.OpUnlock, node))
+			require.True(t, lb.out[node])
 
-		b.unhealthy = ""
-		require.NoError(t, f.Run(ncn.OpUnlock, node))
-		requireAllInService(t, f, b)
-	})
+			lb.unhealthy = ""
+			require.NoError(t, f.Run(ncn.OpUnlock, node))
+			requireAllInService(t, f, lb)
+		})
+	}
 }
 
 func TestForcedUnlockLeavesTheNodeOutAndSaysSo(t *testing.T) {
-	onEachRole(t, func(t *testing.T, f *rig.Fixture, node string) {
-		b := addBalancer(f.Site)
-		b.unhealthy = node
-		require.Error(t, f.Reboot(node))
-		warnings := collectWarnings(f.Site)
+	for node, layout := range nodeOfEachRole() {
+		rig.Subtest(t, node, layout, func(t *testing.T, f *rig.Fixture) {
+			f.PollLessOften()
+			lb := addBalancer(f.Site)
+			lb.unhealthy = node
+			require.Error(t, f.Reboot(node))
+			warnings := collectWarnings(f.Site)
 
-		err := ncn.Unlock(t.Context(), f.Site.Host(node), ncn.Force("retired"))
+			err := ncn.Unlock(t.Context(), f.Site.Host(node), ncn.Force("retired"))
 
-		require.NoError(t, err)
-		require.Empty(t, f.Disruptions())
-		require.True(t, b.out[node])
-		require.Contains(t, strings.Join(*warnings, "\n"), "rejoin")
-	})
+			require.NoError(t, err)
+			require.Empty(t, f.Disruptions())
+			require.True(t, lb.out[node])
+			require.Contains(t, strings.Join(*warnings, "\n"), "rejoin")
+		})
+	}
 }
 
 func TestAbandonedNodeRejoinsAndLeavesAgain(t *testing.T) {
-	onEachRole(t, func(t *testing.T, f *rig.Fixture, node string) {
-		b := addBalancer(f.Site)
-		b.busy = node
+	for node, layout := range nodeOfEachRole() {
+		rig.Subtest(t, node, layout, func(t *testing.T, f *rig.Fixture) {
+			f.PollLessOften()
+			lb := addBalancer(f.Site)
+			lb.busy = node
 
-		require.Error(t, f.Reboot(node, ncn.WithID("patch")))
-		requireAllInService(t, f, b)
+			require.Error(t, f.Reboot(node, ncn.WithID("patch")))
+			requireAllInService(t, f, lb)
 
-		b.busy = ""
-		require.NoError(t, f.Reboot(node, ncn.WithID("patch")))
-		require.Equal(t, 2, b.leaves)
-		requireAllInService(t, f, b)
-	})
+			lb.busy = ""
+			require.NoError(t, f.Reboot(node, ncn.WithID("patch")))
+			require.Equal(t, 2, lb.leaves)
+			requireAllInService(t, f, lb)
+		})
+	}
 }
 
 func TestContinuedJobTakesOutANodeThatAnUnlockHasReturned(t *testing.T) {
@@ -120,118 +127,137 @@ func TestContinuedJobTakesOutANodeThatAnUnlockHasReturned(t *testing.T) {
 				if node == "worker1" {
 					f.RunAll(node, ncn.OpDrain) // This cordon outlasts the unlock.
 				}
-				b, failure, wasOut := addBalancer(f.Site), errors.New("no mirror"), false
+				lb := addBalancer(f.Site)
+				failure := errors.New("no mirror")
+				wasOut := false
 				patch := f.AddAction("patch", phase, func(context.Context, ncn.Task) error {
-					wasOut = b.out[node]
+					wasOut = lb.out[node]
 					return failure
 				})
 				require.Error(t, f.Reboot(node, patch, ncn.WithID("j")))
 				require.NoError(t, ncn.Unlock(t.Context(), f.Site.Host(node), ncn.Waive("patch", "tomorrow")))
-				failure, wasOut = nil, false
+				failure = nil
+				wasOut = false
 
 				require.NoError(t, f.Reboot(node, patch, ncn.WithID("j")))
 
 				require.True(t, wasOut)
-				require.Empty(t, b.out)
+				require.Empty(t, lb.out)
 			})
 		}
 	}
 }
 
 func TestNodeRejoinsIfItsJobIsCanceledBeforeTheReboot(t *testing.T) {
-	onEachRole(t, func(t *testing.T, f *rig.Fixture, node string) {
-		b := addBalancer(f.Site)
-		require.Error(t, f.InterruptAfter("action-leave", ncn.OpReboot, node))
-		require.True(t, b.out[node])
+	for node, layout := range nodeOfEachRole() {
+		rig.Subtest(t, node, layout, func(t *testing.T, f *rig.Fixture) {
+			f.PollLessOften()
+			lb := addBalancer(f.Site)
+			require.Error(t, f.InterruptAfter("action-leave", ncn.OpReboot, node))
+			require.True(t, lb.out[node])
 
-		require.NoError(t, f.Jobs().Cancel(t.Context(), "j", "not tonight"))
-		require.ErrorIs(t, f.Jobs().Execute(t.Context(), "j"), lifecycle.Canceled)
+			require.NoError(t, f.Jobs().Cancel(t.Context(), "j", "not tonight"))
+			require.ErrorIs(t, f.Jobs().Execute(t.Context(), "j"), lifecycle.Canceled)
 
-		requireAllInService(t, f, b)
-	})
+			requireAllInService(t, f, lb)
+		})
+	}
 }
 
 func TestFailedRejoinIsRetriedWithoutAReboot(t *testing.T) {
-	onEachRole(t, func(t *testing.T, f *rig.Fixture, node string) {
-		b := addBalancer(f.Site)
-		b.isDown = true
-		require.Error(t, f.Reboot(node, ncn.WithID("patch")))
-		require.Len(t, f.Disruptions(), 1)
-		boot := f.Machine(node).BootID()
+	for node, layout := range nodeOfEachRole() {
+		rig.Subtest(t, node, layout, func(t *testing.T, f *rig.Fixture) {
+			f.PollLessOften()
+			lb := addBalancer(f.Site)
+			lb.isDown = true
+			require.Error(t, f.Reboot(node, ncn.WithID("patch")))
+			require.Len(t, f.Disruptions(), 1)
+			boot := f.Machine(node).BootID()
 
-		b.isDown = false
-		require.NoError(t, f.Reboot(node, ncn.WithID("patch")))
+			lb.isDown = false
+			require.NoError(t, f.Reboot(node, ncn.WithID("patch")))
 
-		require.Equal(t, boot, f.Machine(node).BootID())
-		requireAllInService(t, f, b)
-	})
+			require.Equal(t, boot, f.Machine(node).BootID())
+			requireAllInService(t, f, lb)
+		})
+	}
 }
 
 func TestProgramWithoutTheActionCannotUnlockTheNode(t *testing.T) {
-	onEachRole(t, func(t *testing.T, f *rig.Fixture, node string) {
-		b := addBalancer(f.Site)
-		b.busy, b.isDown = node, true
-		require.Error(t, f.Reboot(node))
-		b.isDown = false
-		otherProgram := f.Elsewhere()
-		otherProgram.Actions = nil
+	for node, layout := range nodeOfEachRole() {
+		rig.Subtest(t, node, layout, func(t *testing.T, f *rig.Fixture) {
+			f.PollLessOften()
+			lb := addBalancer(f.Site)
+			lb.busy = node
+			lb.isDown = true
+			require.Error(t, f.Reboot(node))
+			lb.isDown = false
+			otherProgram := f.Elsewhere()
+			otherProgram.Actions = nil
 
-		require.Error(t, ncn.Unlock(t.Context(), otherProgram.Host(node)))
-		require.Len(t, f.Disruptions(), 1)
+			require.Error(t, ncn.Unlock(t.Context(), otherProgram.Host(node)))
+			require.Len(t, f.Disruptions(), 1)
 
-		require.NoError(t, f.Run(ncn.OpUnlock, node))
-		requireAllInService(t, f, b)
-	})
+			require.NoError(t, f.Run(ncn.OpUnlock, node))
+			requireAllInService(t, f, lb)
+		})
+	}
 }
 
 func TestUnlockRunsAnActionThatOnlyTheFailedJobRequested(t *testing.T) {
-	onEachRole(t, func(t *testing.T, f *rig.Fixture, node string) {
-		var pools []any
-		f.Site.Actions = []ncn.Action{{
-			Name: "rejoin", Phase: ncn.Returned, Applies: ncn.OnRequest, Ops: []ncn.Op{ncn.OpReboot},
-			Do: ncn.Func(func(_ context.Context, task ncn.Task) error {
-				pools = append(pools, task.Params["pool"])
-				return nil
-			}),
-		}}
-		repair := f.AddFailingCheck(ncn.Return, node)
-		require.Error(t, f.Reboot(node, ncn.WithAction("rejoin", map[string]any{"pool": "web"})))
-		repair()
+	for node, layout := range nodeOfEachRole() {
+		rig.Subtest(t, node, layout, func(t *testing.T, f *rig.Fixture) {
+			f.PollLessOften()
+			var pools []any
+			f.Site.Actions = []ncn.Action{{
+				Name: "rejoin", Phase: ncn.Returned, Applies: ncn.OnRequest, Ops: []ncn.Op{ncn.OpReboot},
+				Do: ncn.Func(func(_ context.Context, task ncn.Task) error {
+					pools = append(pools, task.Params["pool"])
+					return nil
+				}),
+			}}
+			repair := f.AddFailingCheck(ncn.Return, node)
+			require.Error(t, f.Reboot(node, ncn.WithAction("rejoin", map[string]any{"pool": "web"})))
+			repair()
 
-		require.NoError(t, f.Run(ncn.OpUnlock, node))
+			require.NoError(t, f.Run(ncn.OpUnlock, node))
 
-		require.Equal(t, []any{"web"}, pools)
-	})
+			require.Equal(t, []any{"web"}, pools)
+		})
+	}
 }
 
 func TestAbandonedNodeStaysOutIfAnEarlierReturnedActionFails(t *testing.T) {
 	rig.Run(t, sshOnly(2), func(t *testing.T, f *rig.Fixture) {
 		start := func(context.Context, ncn.Task) error { return errors.New("the service does not start") }
 		f.Site.Actions = []ncn.Action{rig.AlwaysAction("start", ncn.Returned, ncn.Func(start))}
-		b := addBalancer(f.Site)
-		b.busy = "host1"
+		lb := addBalancer(f.Site)
+		lb.busy = "host1"
 
 		require.Error(t, f.Reboot("host1"))
 
-		require.True(t, b.out["host1"])
+		require.True(t, lb.out["host1"])
 		require.Equal(t, []string{"start", "rejoin"}, f.Disruptions()[0].Actions)
 	})
 }
 
 func TestAbandonedRepairLeavesAnUnhealthyNodeOut(t *testing.T) {
-	for name, failFirstJob := range map[string]func(*balancer){
-		"the first job failed a check":   func(b *balancer) { b.unhealthy = "host1" },
-		"the first job failed to rejoin": func(b *balancer) { b.isDown = true },
-	} {
+	tests := map[string]func(*balancer){
+		"the first job failed a check":   func(lb *balancer) { lb.unhealthy = "host1" },
+		"the first job failed to rejoin": func(lb *balancer) { lb.isDown = true },
+	}
+
+	for name, failFirstJob := range tests {
 		rig.Subtest(t, name, sshOnly(2), func(t *testing.T, f *rig.Fixture) {
-			b := addBalancer(f.Site)
-			failFirstJob(b)
+			lb := addBalancer(f.Site)
+			failFirstJob(lb)
 			require.Error(t, f.Reboot("host1"))
-			b.unhealthy, b.busy, b.isDown = "host1", "host1", false
+			lb.unhealthy, lb.busy = "host1", "host1"
+			lb.isDown = false
 
 			require.Error(t, f.Reboot("host1"))
 
-			require.True(t, b.out["host1"])
+			require.True(t, lb.out["host1"])
 			require.Len(t, f.Disruptions(), 1)
 		})
 	}
@@ -255,26 +281,26 @@ func TestWorkerIsUncordonedBeforeItRejoinsAfterAnAbandonedDrain(t *testing.T) {
 
 func TestScriptRunsAlthoughItsCheckPassedAtPlanning(t *testing.T) {
 	rig.Run(t, sshOnly(2), func(t *testing.T, f *rig.Fixture) {
-		b := addBalancer(f.Site)
+		lb := addBalancer(f.Site)
 		f.Site.Actions[1].Do = ncn.Script{Run: "lb add", Check: "lb has"}
 		f.HandleCommand("action.rejoin", func(*fakes.Machine, []string, io.Reader, io.Writer, io.Writer) error {
-			clear(b.out)
+			clear(lb.out)
 			return nil
 		})
 		f.HandleCommand("action.rejoin.check", func(*fakes.Machine, []string, io.Reader, io.Writer, io.Writer) error {
-			if b.out["host1"] {
+			if lb.out["host1"] {
 				return &lifecycle.ExitError{Status: 1}
 			}
 			return nil
 		})
 
-		b.busy = "host1"
+		lb.busy = "host1"
 		require.Error(t, f.Reboot("host1", ncn.WithID("patch")))
-		requireAllInService(t, f, b)
+		requireAllInService(t, f, lb)
 
-		b.busy = ""
+		lb.busy = ""
 		require.NoError(t, f.Reboot("host1", ncn.WithID("patch")))
-		requireAllInService(t, f, b)
+		requireAllInService(t, f, lb)
 	})
 }
 

@@ -22,39 +22,41 @@ import (
 
 func TestRolloutStopsAtAnUnhealthyHost(t *testing.T) {
 	rig.Run(t, sshOnly(3), func(t *testing.T, f *rig.Fixture) {
-		b := addBalancer(f.Site)
-		b.unhealthy = "host2"
+		lb := addBalancer(f.Site)
+		lb.unhealthy = "host2"
 
 		require.Error(t, runRollout(t.Context(), f.Site, "host1", "host2", "host3"))
 		require.ErrorAs(t, f.Reboot("host3"), new(*ncn.DisruptionLimitError))
-		require.Equal(t, map[string]bool{"host2": true}, b.out)
+		require.Equal(t, map[string]bool{"host2": true}, lb.out)
 
-		b.unhealthy = ""
+		lb.unhealthy = ""
 		require.NoError(t, runRollout(t.Context(), f.Site, "host1", "host2", "host3"))
 		require.Equal(t, []string{"host1", "host2", "host3"}, listRebooted(f))
-		require.Equal(t, 1, b.maxOut)
-		requireAllInService(t, f, b)
+		require.Equal(t, 1, lb.maxOut)
+		requireAllInService(t, f, lb)
 	})
 }
 
+// The rollout is killed at a later journal record each time, until it finishes before the kill.
 func TestRolloutKillEnumeration(t *testing.T) {
 	stride := level.Size(11, 11, 1)
 	for _, fault := range []string{"none", "unhealthy", "busy"} {
 		for record, wasKilled := 0, true; wasKilled; record += stride {
 			wasKilled = false
 			rig.Subtest(t, fmt.Sprintf("%s/record %d", fault, record), sshOnly(2), func(t *testing.T, f *rig.Fixture) {
-				b := addBalancer(f.Site)
+				lb := addBalancer(f.Site)
 				if fault == "busy" {
-					b.busy = "host1"
+					lb.busy = "host1"
 				}
 				wasKilled = runRolloutUntilKilled(f, record, "host1", "host2")
 
-				if fault == "unhealthy" && b.out["host1"] {
-					b.unhealthy = "host1"
+				if fault == "unhealthy" && lb.out["host1"] {
+					lb.unhealthy = "host1"
 					require.Error(t, runRollout(t.Context(), f.Site, "host1", "host2"))
-					require.True(t, b.out["host1"])
+					require.True(t, lb.out["host1"])
 				}
-				b.unhealthy, b.busy = "", ""
+
+				lb.unhealthy, lb.busy = "", ""
 				err := runRollout(t.Context(), f.Site, "host1", "host2")
 				if fault == "busy" && errors.Is(err, lifecycle.Deferred) {
 					err = runRollout(t.Context(), f.Site, "host1", "host2")
@@ -62,8 +64,8 @@ func TestRolloutKillEnumeration(t *testing.T) {
 
 				require.NoError(t, err)
 				require.ElementsMatch(t, []string{"host1", "host2"}, listRebooted(f))
-				require.Equal(t, 1, b.maxOut)
-				requireAllInService(t, f, b)
+				require.Equal(t, 1, lb.maxOut)
+				requireAllInService(t, f, lb)
 			})
 		}
 	}
@@ -73,7 +75,8 @@ func TestRolloutKillEnumeration(t *testing.T) {
 func runRolloutUntilKilled(f *rig.Fixture, writes int, hosts ...string) (wasKilled bool) {
 	ctx, cancel := context.WithCancel(f.T.Context())
 	defer cancel()
-	site, process := *f.Site, f.Journal().Process("first")
+	process := f.Journal().Process("first")
+	site := *f.Site
 	site.Journal = process
 
 	var count atomic.Int64
@@ -93,18 +96,18 @@ func runRolloutUntilKilled(f *rig.Fixture, writes int, hosts ...string) (wasKill
 
 func TestHostThatRejoinedDuringAnInterruptionLeavesAgain(t *testing.T) {
 	rig.Run(t, sshOnly(1), func(t *testing.T, f *rig.Fixture) {
-		b := addBalancer(f.Site)
+		lb := addBalancer(f.Site)
 		require.Error(t, f.InterruptAfter("safe-to-stop", ncn.OpReboot, "host1"))
-		clear(b.out) // An operator puts the host back, and it gets connections.
-		b.busy = "host1"
+		clear(lb.out) // An operator puts the host back, and it gets connections.
+		lb.busy = "host1"
 
 		rig.RequireFailedCheck(t, f.Jobs().Execute(t.Context(), "j"), "connections")
 		require.Empty(t, listRebooted(f))
 
-		b.busy = ""
+		lb.busy = ""
 		require.NoError(t, f.Jobs().Run(t.Context(), f.NewSpec(ncn.OpReboot, "host1"), job.WithID("j")))
-		require.Equal(t, 2, b.leaves)
-		requireAllInService(t, f, b)
+		require.Equal(t, 2, lb.leaves)
+		requireAllInService(t, f, lb)
 	})
 }
 
@@ -113,7 +116,7 @@ func TestProgramsWithSeparateJournalsShareTheLimit(t *testing.T) {
 	for _, limit := range []int{1, 2} {
 		rig.Subtest(t, fmt.Sprint("limit ", limit), sshOnly(4), func(t *testing.T, f *rig.Fixture) {
 			f.Site.Limits.MaxUnavailable = limit
-			b := addBalancer(f.Site)
+			lb := addBalancer(f.Site)
 
 			errs := make([]error, len(hosts))
 			var programs sync.WaitGroup
@@ -125,7 +128,7 @@ func TestProgramsWithSeparateJournalsShareTheLimit(t *testing.T) {
 
 			require.NoError(t, errors.Join(errs...))
 			require.ElementsMatch(t, hosts, listRebooted(f))
-			require.Equal(t, limit, b.maxOut)
+			require.Equal(t, limit, lb.maxOut)
 		})
 	}
 }
@@ -145,8 +148,8 @@ func TestDeadHostCountsAgainstTheLimit(t *testing.T) {
 func TestSkippedHostStillCountsForOtherJobs(t *testing.T) {
 	rig.Run(t, sshOnly(3), func(t *testing.T, f *rig.Fixture) {
 		f.Site.Limits.DisruptionDeadline = time.Hour
-		b := addBalancer(f.Site)
-		b.unhealthy = "host1"
+		lb := addBalancer(f.Site)
+		lb.unhealthy = "host1"
 		require.Error(t, runRollout(t.Context(), f.Site, "host1", "host2"))
 		require.NoError(t, f.Jobs().Skip(t.Context(), "rollout", "host1", "bad disk"))
 		require.Error(t, runRollout(t.Context(), f.Site, "host1", "host2"), "host1 is still broken")
@@ -162,13 +165,13 @@ func TestSkippedHostStillCountsForOtherJobs(t *testing.T) {
 
 func TestRolloutCanMixStandaloneHostsAndClusterNodes(t *testing.T) {
 	rig.Run(t, fakes.Layout{Standalone: 1, Masters: 3, Workers: 2}, func(t *testing.T, f *rig.Fixture) {
-		b := addBalancer(f.Site)
+		lb := addBalancer(f.Site)
 
 		require.NoError(t, runRollout(t.Context(), f.Site, "host1", "worker1", "master1"))
 
-		require.Equal(t, 3, b.leaves)
-		require.Equal(t, 1, b.maxOut)
-		requireAllInService(t, f, b)
+		require.Equal(t, 3, lb.leaves)
+		require.Equal(t, 1, lb.maxOut)
+		requireAllInService(t, f, lb)
 	})
 }
 
@@ -186,7 +189,8 @@ func TestPlatformDoesNotApplyToStandaloneHosts(t *testing.T) {
 
 func TestFailedHostBlocksTheTimerUntilItRecovers(t *testing.T) {
 	rig.Run(t, sshOnly(3), func(t *testing.T, f *rig.Fixture) {
-		b, service := addBalancer(f.Site), addRedis(f, "host2")
+		lb := addBalancer(f.Site)
+		service := addRedis(f, "host2")
 		f.After("record-services", service.damage)
 		rig.PutFile(t, f.Cluster, "host2", "/run/reboot-required", "")
 		rig.PutFile(t, f.Cluster, "host3", "/run/reboot-required", "")
@@ -204,7 +208,7 @@ func TestFailedHostBlocksTheTimerUntilItRecovers(t *testing.T) {
 		_, err = timer.Run(t.Context())
 		require.NoError(t, err)
 		require.Equal(t, []string{"host2", "host3"}, listRebooted(f))
-		requireAllInService(t, f, b)
+		requireAllInService(t, f, lb)
 	})
 }
 

@@ -56,7 +56,7 @@ func addUpdate(f *rig.Fixture, change func()) ncn.Option {
 
 func TestUpdateThatBreaksAServiceStopsAtTheFirstHost(t *testing.T) {
 	rig.Run(t, sshOnly(2), func(t *testing.T, f *rig.Fixture) {
-		b := addBalancer(f.Site)
+		lb := addBalancer(f.Site)
 		addUpdate(f, addRedis(f, "host1").damage)
 		f.Spec.Actions = []ncn.Use{{Name: "update"}}
 
@@ -65,12 +65,12 @@ func TestUpdateThatBreaksAServiceStopsAtTheFirstHost(t *testing.T) {
 		rig.RequireFailedCheck(t, err, "services")
 		require.ErrorContains(t, err, "redis.service")
 		require.Equal(t, []string{"host1"}, listRebooted(f))
-		require.True(t, b.out["host1"])
+		require.True(t, lb.out["host1"])
 	})
 }
 
 func TestLaterRunsUseTheFirstBaseline(t *testing.T) {
-	for name, run := range map[string]func(context.Context, *rig.Fixture) error{
+	tests := map[string]func(context.Context, *rig.Fixture) error{
 		"a retry": func(_ context.Context, f *rig.Fixture) error {
 			return f.Reboot("host1", ncn.WithAction("update", nil), ncn.WithID("patch"))
 		},
@@ -90,7 +90,9 @@ func TestLaterRunsUseTheFirstBaseline(t *testing.T) {
 		"a health check": func(ctx context.Context, f *rig.Fixture) error {
 			return ncn.CheckHealthy(ctx, f.Site.Host("host1"))
 		},
-	} {
+	}
+
+	for name, run := range tests {
 		rig.Subtest(t, name, sshOnly(1), func(t *testing.T, f *rig.Fixture) {
 			service := addRedis(f, "host1")
 			require.Error(t, f.Reboot("host1", addUpdate(f, service.damage), ncn.WithID("patch")))
@@ -107,7 +109,8 @@ func TestLaterRunsUseTheFirstBaseline(t *testing.T) {
 func TestResumedRunKeepsItsBaseline(t *testing.T) {
 	for _, step := range []string{"record-services", "reboot", "check-services", "uncordon"} {
 		rig.Subtest(t, "after "+step, sshOnly(1), func(t *testing.T, f *rig.Fixture) {
-			b, service := addBalancer(f.Site), addRedis(f, "host1")
+			lb := addBalancer(f.Site)
+			service := addRedis(f, "host1")
 			require.Error(t, f.InterruptAfter(step, ncn.OpReboot, "host1"))
 			f.Wait(time.Hour)
 			service.damage()
@@ -115,24 +118,25 @@ func TestResumedRunKeepsItsBaseline(t *testing.T) {
 			err := f.Jobs().Execute(t.Context(), "j")
 
 			rig.RequireFailedCheck(t, err, "services")
-			require.True(t, b.out["host1"])
+			require.True(t, lb.out["host1"])
 		})
 	}
 }
 
 func TestAbandonedHostStaysOutIfAServiceHasDied(t *testing.T) {
 	rig.Run(t, sshOnly(1), func(t *testing.T, f *rig.Fixture) {
-		b, service := addBalancer(f.Site), addRedis(f, "host1")
-		b.busy = "host1"
+		lb := addBalancer(f.Site)
+		service := addRedis(f, "host1")
+		lb.busy = "host1"
 		f.After("record-services", service.damage)
 
 		require.Error(t, f.Reboot("host1"))
 		rig.RequireFailedCheck(t, f.Run(ncn.OpUnlock, "host1"), "services")
-		require.True(t, b.out["host1"])
+		require.True(t, lb.out["host1"])
 
 		service.repair()
 		require.NoError(t, f.Run(ncn.OpUnlock, "host1"))
-		requireAllInService(t, f, b)
+		requireAllInService(t, f, lb)
 	})
 }
 
@@ -197,19 +201,19 @@ func TestServiceThatAnActionStopsIsNotInTheBaseline(t *testing.T) {
 
 func TestServicesCheckCanBeWaived(t *testing.T) {
 	rig.Run(t, sshOnly(1), func(t *testing.T, f *rig.Fixture) {
-		b := addBalancer(f.Site)
+		lb := addBalancer(f.Site)
 		require.Error(t, f.Reboot("host1", addUpdate(f, addRedis(f, "host1").damage)))
 
 		err := ncn.Unlock(t.Context(), f.Site.Host("host1"), ncn.Waive("services", "Redis has moved"))
 
 		require.NoError(t, err)
-		requireAllInService(t, f, b)
+		requireAllInService(t, f, lb)
 	})
 }
 
 func TestHostWhoseServicesCannotBeListedNeedsAWaiver(t *testing.T) {
 	rig.Run(t, sshOnly(1), func(t *testing.T, f *rig.Fixture) {
-		b := addBalancer(f.Site)
+		lb := addBalancer(f.Site)
 		f.OnCall(func(call fakes.Call) error {
 			if call.Name == "ncn.service-states" {
 				return &lifecycle.ExitError{Status: 127}
@@ -219,23 +223,26 @@ func TestHostWhoseServicesCannotBeListedNeedsAWaiver(t *testing.T) {
 
 		rig.RequireFailedCheck(t, f.Reboot("host1"), "services")
 		require.Empty(t, listRebooted(f))
-		requireAllInService(t, f, b)
+		requireAllInService(t, f, lb)
 
 		require.NoError(t, f.Reboot("host1", ncn.Waive("services", "no systemd")))
 	})
 }
 
 func TestEachRoleCanRequestTheServicesCheck(t *testing.T) {
-	onEachRole(t, func(t *testing.T, f *rig.Fixture, node string) {
-		service := addRedis(f, node)
-		request := ncn.Spec{Checks: []ncn.Use{{Name: "services"}}}
+	for node, layout := range nodeOfEachRole() {
+		rig.Subtest(t, node, layout, func(t *testing.T, f *rig.Fixture) {
+			f.PollLessOften()
+			service := addRedis(f, node)
+			request := ncn.Spec{Checks: []ncn.Use{{Name: "services"}}}
 
-		rig.RequireFailedCheck(t, f.Reboot(node, request, addUpdate(f, service.damage)), "services")
-		rig.RequireFailedCheck(t, f.Run(ncn.OpUnlock, node), "services")
+			rig.RequireFailedCheck(t, f.Reboot(node, request, addUpdate(f, service.damage)), "services")
+			rig.RequireFailedCheck(t, f.Run(ncn.OpUnlock, node), "services")
 
-		service.repair()
-		require.NoError(t, f.Run(ncn.OpUnlock, node))
-	})
+			service.repair()
+			require.NoError(t, f.Run(ncn.OpUnlock, node))
+		})
+	}
 }
 
 func TestRebootOfAWipedNodeRejectsTheServicesCheck(t *testing.T) {
