@@ -16,6 +16,9 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
+// withNewImage is an argument for rebuildSpec.
+const withNewImage = true
+
 // rebuildSpec rebuilds the node, with a new image or with the one that it has.
 func (in *incident) rebuildSpec(hasNewImage bool) ncn.Spec {
 	spec := in.NewSpec(ncn.OpRebuild, in.node)
@@ -25,71 +28,79 @@ func (in *incident) rebuildSpec(hasNewImage bool) ncn.Spec {
 	return spec
 }
 
-// interruptOvernight leaves the job "j" without a process for hours after the step.
+// interruptOvernight leaves failedJob without a process for hours after the step.
 func (in *incident) interruptOvernight(spec ncn.Spec, step string) {
 	ctx, kill := context.WithCancel(in.T.Context())
 	defer kill()
 	in.After(step, kill)
-	require.Error(in.T, in.Jobs().Run(ctx, spec, job.WithID("j")))
+	require.Error(in.T, in.Jobs().Run(ctx, spec, job.WithID(failedJob)))
 	in.Wait(10 * time.Hour)
 }
 
-// The node boots its good image while no program runs, and answers SSH with a new host key.
+// The node boots its good image while no program is running, and has a new SSH host key.
 func TestInterruptedJobWhoseNodeHasBootedIsNotCanceled(t *testing.T) {
-	for name, tt := range map[string]struct {
+	tests := map[string]struct {
 		node, step  string
 		hasNewImage bool
 	}{
-		"same image":       {"worker1", "remove", false},
-		"new image":        {"worker1", "remove", true},
-		"new image on CSM": {"ncn-w001", "power-on", true},
-	} {
-		playIncident(t, name, tt.node, func(in *incident) {
+		"same image":       {node: "worker1", step: "remove"},
+		"new image":        {node: "worker1", step: "remove", hasNewImage: true},
+		"new image on CSM": {node: "ncn-w001", step: "power-on", hasNewImage: true},
+	}
+
+	for name, tt := range tests {
+		rig.Subtest(t, name, rig.LayoutWith(tt.node), func(t *testing.T, f *rig.Fixture) {
+			in := newIncident(f, tt.node)
 			in.interruptOvernight(in.rebuildSpec(tt.hasNewImage), tt.step)
 
-			advice := in.adviceOn("j")
+			advice := in.adviceOn(failedJob)
 
-			require.Equal(in.T, job.RemedyContinue, advice[0].Remedy, advice[0].Reason)
-			require.NoError(in.T, in.Jobs().Execute(in.T.Context(), "j"))
+			require.Equal(t, job.RemedyContinue, advice[0].Remedy, advice[0].Reason)
+			require.NoError(t, f.Jobs().Execute(t.Context(), failedJob))
 		})
 	}
 }
 
 func TestInterruptedJobWhoseInstallerWasNeverAdmittedIsNotCanceled(t *testing.T) {
 	for _, step := range level.Sample([]string{"power-on"}, []string{"power-on", "boot-script", "install-request"}) {
-		playIncident(t, step, "worker1", func(in *incident) {
-			in.interruptOvernight(in.rebuildSpec(true), step)
+		rig.Subtest(t, step, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+			in := newIncident(f, "worker1")
+			in.interruptOvernight(in.rebuildSpec(withNewImage), step)
 
-			advice := in.adviceOn("j")
+			advice := in.adviceOn(failedJob)
 
-			require.Equal(in.T, job.RemedyContinue, advice[0].Remedy, advice[0].Reason)
+			require.Equal(t, job.RemedyContinue, advice[0].Remedy, advice[0].Reason)
+
 			in.isRunStale = true
-			in.requireRecovery("j")
-			require.Equal(in.T, 2, in.Machine(in.node).Generation())
+			in.requireRecovery(failedJob)
+			require.Equal(t, 2, f.Machine(in.node).Generation())
 		})
 	}
 }
 
 func TestInterruptedJobWithABadImageIsRolledBack(t *testing.T) {
-	for name, tt := range level.SampleNamed(t, map[string]struct{ node, step string }{
+	tests := map[string]struct{ node, step string }{
 		"installed":        {"worker1", "remove"},
 		"installed on CSM": {"ncn-w001", "power-on"},
-	}, "installed") {
-		playIncident(t, name, tt.node, func(in *incident) {
+	}
+
+	for name, tt := range level.SampleNamed(t, tests, "installed") {
+		rig.Subtest(t, name, rig.LayoutWith(tt.node), func(t *testing.T, f *rig.Fixture) {
+			in := newIncident(f, tt.node)
 			spec := in.upgradeSpec()
 			old := in.runningImage()
-			in.BreakBootImage(spec.Image.String())
+			f.BreakBootImage(spec.Image.String())
 			in.interruptOvernight(spec, tt.step)
 
-			require.Equal(in.T, job.RemedyCancel, in.adviceOn("j")[0].Remedy)
-			in.requireRecovery("j")
-			require.Equal(in.T, old, in.runningImage())
+			require.Equal(t, job.RemedyCancel, in.adviceOn(failedJob)[0].Remedy)
+			in.requireRecovery(failedJob)
+			require.Equal(t, old, in.runningImage())
 		})
 	}
 }
 
 func TestGoodImageIsNotBlamedAfterEachStep(t *testing.T) {
-	for name, tt := range level.SampleNamed(t, map[string]struct {
+	tests := map[string]struct {
 		node   string
 		layout fakes.Layout
 	}{
@@ -98,7 +109,10 @@ func TestGoodImageIsNotBlamedAfterEachStep(t *testing.T) {
 		"without a BMC": {"worker1", fakes.Layout{Kubeadm: true, NoBMC: true, Masters: 3, Workers: 3}},
 		"CSM worker":    {"ncn-w001", rig.SmallestCSM()},
 		"CSM storage":   {"ncn-s001", rig.SmallestCSM()},
-	}, "worker") {
+	}
+
+	for name, tt := range level.SampleNamed(t, tests, "worker") {
+		// A rebuild without interruptions gives the list of steps.
 		var steps []string
 		rig.Subtest(t, name, tt.layout, func(t *testing.T, f *rig.Fixture) {
 			f.PollLessOften()
@@ -113,10 +127,11 @@ func TestGoodImageIsNotBlamedAfterEachStep(t *testing.T) {
 		for i, step := range level.SampleEvery(11, steps[:len(steps)-1]) {
 			rig.Subtest(t, fmt.Sprint(name, "/", step), tt.layout, func(t *testing.T, f *rig.Fixture) {
 				f.PollLessOften()
-				in := &incident{Fixture: f, node: tt.node}
-				in.interruptOvernight(in.rebuildSpec(i%2 == 0), step)
+				in := newIncident(f, tt.node)
+				hasNewImage := i%2 == 0
+				in.interruptOvernight(in.rebuildSpec(hasNewImage), step)
 
-				require.Equal(t, job.RemedyContinue, in.adviceOn("j")[0].Remedy)
+				require.Equal(t, job.RemedyContinue, in.adviceOn(failedJob)[0].Remedy)
 			})
 		}
 	}

@@ -68,30 +68,40 @@ func TestNoAdviceToUncordonANodeThatIsPendingAnAction(t *testing.T) {
 		fail := func(context.Context, ncn.Task) error { return lifecycle.Internal.Errorf("bad checksum") }
 		site.Actions = []ncn.Action{{Name: "flash", Phase: ncn.Drained, Applies: ncn.Always, Do: ncn.Func(fail)}}
 		spec := ncn.Spec{Op: ncn.OpMaintain, Hosts: []string{"ncn-w001"}}
+
 		require.Error(t, job.New(site.Journal, ncn.Kind(site)).Run(t.Context(), spec, job.WithID("j")))
+
 		require.Empty(t, listAdvisedSpecs(t, site))
 	})
 }
 
 func TestAdviceToUncordonAFailedNodeHasACondition(t *testing.T) {
-	for want, bootTimeout := range map[string]time.Duration{"is up again": time.Second, "after fixing the cause": 0} {
-		synctest.Test(t, func(t *testing.T) {
-			site := fakes.NewCluster(t, fakes.Layout{Masters: 3, Workers: 3}).Site()
+	tests := map[string]struct {
+		bootTimeout time.Duration
+		wantReason  string
+	}{
+		"the boot times out": {bootTimeout: time.Second, wantReason: "is up again"},
+		"a check fails":      {wantReason: "after fixing the cause"},
+	}
+
+	for name, tt := range tests {
+		rig.Subtest(t, name, fakes.Layout{Masters: 3, Workers: 3}, func(t *testing.T, f *rig.Fixture) {
 			fail := func(context.Context, ncn.Task) error { return lifecycle.Precondition.Errorf("no link") }
-			site.Checks = []ncn.Check{{Name: "fabric", Before: ncn.Return, Run: fail}}
-			jobs := job.New(site.Journal, ncn.Kind(site))
+			f.Site.Checks = []ncn.Check{{Name: "fabric", Before: ncn.Return, Run: fail}}
+			jobs := f.Jobs()
 			spec := ncn.Spec{
 				Op:          ncn.OpReboot,
 				Hosts:       []string{"ncn-w001"},
-				BootTimeout: lifecycle.Duration(bootTimeout),
+				BootTimeout: lifecycle.Duration(tt.bootTimeout),
 			}
 			require.Error(t, jobs.Run(t.Context(), spec, job.WithID("j")))
 
 			status, err := jobs.Get(t.Context(), "j", job.WithSteps)
+
 			require.NoError(t, err)
 			last := status.Advice[len(status.Advice)-1]
 			require.Contains(t, string(last.Spec), `"op":"uncordon"`)
-			require.Contains(t, last.Reason, want)
+			require.Contains(t, last.Reason, tt.wantReason)
 		})
 	}
 }

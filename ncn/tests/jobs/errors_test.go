@@ -9,23 +9,23 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/test/rig"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
 func TestErrorOfAFailedCheckIsInTheChain(t *testing.T) {
-	runWithWorkers(t, 3, func(t *testing.T, _ *fakes.Cluster, site *ncn.Site, _ *job.Service) {
+	rig.Run(t, withWorkers(3), func(t *testing.T, f *rig.Fixture) {
 		errFan := errors.New("a fan has failed")
-		site.Checks = []ncn.Check{{Name: "fans", Run: func(context.Context, ncn.Task) error { return errFan }}}
+		f.Site.Checks = []ncn.Check{{Name: "fans", Run: func(context.Context, ncn.Task) error { return errFan }}}
 
-		require.ErrorIs(t, ncn.Reboot(t.Context(), site.Host("worker1")), errFan)
+		require.ErrorIs(t, ncn.Reboot(t.Context(), f.Site.Host("worker1")), errFan)
 	})
 }
 
 func TestIDOfARunIsAConflict(t *testing.T) {
-	runWithWorkers(t, 3, func(t *testing.T, _ *fakes.Cluster, site *ncn.Site, _ *job.Service) {
-		backUp := func(id string) error { return ncn.Backup(t.Context(), site.Host("worker1"), ncn.WithID(id)) }
+	rig.Run(t, withWorkers(3), func(t *testing.T, f *rig.Fixture) {
+		backUp := func(id string) error { return ncn.Backup(t.Context(), f.Site.Host("worker1"), ncn.WithID(id)) }
 		require.NoError(t, backUp("T"))
 
 		require.Equal(t, lifecycle.Conflict, lifecycle.KindOf(backUp("T-worker1")))
@@ -34,16 +34,11 @@ func TestIDOfARunIsAConflict(t *testing.T) {
 }
 
 func TestOverviewHasTheBlockerOfAStep(t *testing.T) {
-	runWithWorkers(t, 3, func(t *testing.T, _ *fakes.Cluster, site *ncn.Site, jobs *job.Service) {
-		site.Checks = []ncn.Check{
-			{
-				Name:   "quiet",
-				Before: ncn.Disruption,
-				Run:    func(context.Context, ncn.Task) error { return errors.New("busy") },
-			},
-		}
+	rig.Run(t, withWorkers(3), func(t *testing.T, f *rig.Fixture) {
+		jobs := f.Jobs()
+		addBusyCheck(f)
 		ended := make(chan error)
-		go func() { ended <- ncn.Reboot(t.Context(), site.Host("worker1"), ncn.WithID("T")) }()
+		go func() { ended <- ncn.Reboot(t.Context(), f.Site.Host("worker1"), ncn.WithID("T")) }()
 		time.Sleep(5 * time.Minute)
 
 		status, err := jobs.Get(t.Context(), "T", job.WithOverview)

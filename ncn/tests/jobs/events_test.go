@@ -3,7 +3,6 @@ package jobs_test
 import (
 	"context"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/assert"
@@ -11,16 +10,13 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/test/rig"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-func runWithWorkers(t *testing.T, workers int, test func(*testing.T, *fakes.Cluster, *ncn.Site, *job.Service)) {
-	synctest.Test(t, func(t *testing.T) {
-		cluster := fakes.NewCluster(t, fakes.Layout{Kubeadm: true, Masters: 3, Workers: workers})
-		site := cluster.Site()
-		test(t, cluster, site, job.New(site.Journal, ncn.Kind(site)))
-	})
+func withWorkers(count int) fakes.Layout {
+	return fakes.Layout{Kubeadm: true, Masters: 3, Workers: count}
 }
 
 // spans checks the events of one process as a tracer would use them.
@@ -31,7 +27,11 @@ type spans struct {
 
 func (s spans) observe(e lifecycle.Event) {
 	assert.Equal(s.t, "trace-1", e.Request, e)
-	ofJob, ofHost, ofRun, ofStep := "job", "host "+e.Node, "run "+e.Run, "step "+e.Run+" "+e.Step
+	ofJob := "job"
+	ofHost := "host " + e.Node
+	ofRun := "run " + e.Run
+	ofStep := "step " + e.Run + " " + e.Step
+
 	begin := func(span, parent string) {
 		assert.False(s.t, s.open[span], "%s begins twice", span)
 		assert.True(s.t, parent == "" || s.open[parent], "%s has no parent", span)
@@ -41,6 +41,7 @@ func (s spans) observe(e lifecycle.Event) {
 		assert.True(s.t, s.open[span], "%s ends, and has not begun", span)
 		delete(s.open, span)
 	}
+
 	switch e.Type {
 	case lifecycle.EventJob:
 		begin(ofJob, "")
@@ -64,31 +65,30 @@ func (s spans) observe(e lifecycle.Event) {
 
 func TestEventsComeInPairsAcrossARestart(t *testing.T) {
 	for name, cancels := range map[string]bool{"resumed": false, "canceled": true} {
-		t.Run(name, func(t *testing.T) {
-			runWithWorkers(t, 4, func(t *testing.T, cluster *fakes.Cluster, _ *ncn.Site, jobs *job.Service) {
-				spec := ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"worker1", "worker2"}}
-				spec.Policy.MaxUnavailable.Count = 2
-				cluster.TakeOutOfService("ops", "waits for a part", "worker1") // deferred without a run
-				_, err := jobs.With(lifecycle.WithRequestID("trace-1")).Submit(t.Context(), spec, job.WithID("ticket"))
-				require.NoError(t, err)
-				execute := func(lifetime time.Duration) lifecycle.State {
-					ctx, cancel := context.WithTimeout(t.Context(), lifetime)
-					defer cancel()
-					s := spans{t, map[string]bool{}}
-					server := jobs.With(lifecycle.WithActor("server"), lifecycle.WithObserver(s.observe))
-					err := server.Execute(ctx, "ticket")
-					require.Empty(t, s.open)
-					return lifecycle.StateOf(err)
-				}
+		rig.Subtest(t, name, withWorkers(4), func(t *testing.T, f *rig.Fixture) {
+			jobs := f.Jobs()
+			spec := ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"worker1", "worker2"}}
+			spec.Policy.MaxUnavailable.Count = 2
+			f.TakeOutOfService("ops", "waits for a part", "worker1") // deferred without a run
+			_, err := jobs.With(lifecycle.WithRequestID("trace-1")).Submit(t.Context(), spec, job.WithID("ticket"))
+			require.NoError(t, err)
+			execute := func(lifetime time.Duration) lifecycle.State {
+				ctx, cancel := context.WithTimeout(t.Context(), lifetime)
+				defer cancel()
+				s := spans{t, map[string]bool{}}
+				server := jobs.With(lifecycle.WithActor("server"), lifecycle.WithObserver(s.observe))
+				err := server.Execute(ctx, "ticket")
+				require.Empty(t, s.open)
+				return lifecycle.StateOf(err)
+			}
 
-				for range 3 {
-					require.Equal(t, lifecycle.StateOpen, execute(10*time.Second))
-				}
-				if cancels {
-					require.NoError(t, jobs.Cancel(t.Context(), "ticket", "enough"))
-				}
-				require.NotEqual(t, lifecycle.StateOpen, execute(time.Hour))
-			})
+			for range 3 {
+				require.Equal(t, lifecycle.StateOpen, execute(10*time.Second))
+			}
+			if cancels {
+				require.NoError(t, jobs.Cancel(t.Context(), "ticket", "enough"))
+			}
+			require.NotEqual(t, lifecycle.StateOpen, execute(time.Hour))
 		})
 	}
 }

@@ -2,6 +2,7 @@ package jobs_test
 
 import (
 	"context"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -9,15 +10,16 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/test/rig"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
 func TestJobWithoutAProcessIsNotShownAsRunning(t *testing.T) {
-	runWithWorkers(t, 3, func(t *testing.T, _ *fakes.Cluster, _ *ncn.Site, jobs *job.Service) {
+	rig.Run(t, withWorkers(3), func(t *testing.T, f *rig.Fixture) {
+		jobs := f.Jobs()
 		ctx := t.Context()
-		requireActivity := func(want string, advisesContinue bool) {
+		requireActivity := func(want string) {
 			t.Helper()
 			plain, err := jobs.Get(ctx, "reboot")
 			require.NoError(t, err)
@@ -26,35 +28,38 @@ func TestJobWithoutAProcessIsNotShownAsRunning(t *testing.T) {
 			list, err := jobs.List(ctx, job.Filter{})
 			require.NoError(t, err)
 			require.Equal(t, []string{want, want, want}, []string{plain.Activity, detailed.Activity, list[0].Activity})
-			hasContinue := false
-			for _, a := range detailed.Advice {
-				hasContinue = hasContinue || a.Remedy == job.RemedyContinue
-			}
-			require.Equal(t, advisesContinue, hasContinue)
+
+			advisesContinue := slices.ContainsFunc(detailed.Advice, func(a job.Advice) bool {
+				return a.Remedy == job.RemedyContinue
+			})
+			require.Equal(t, want != "running", advisesContinue)
 		}
+
 		_, err := jobs.Submit(ctx, ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"worker1"}}, job.WithID("reboot"))
 		require.NoError(t, err)
-		requireActivity("waiting", true)
+		requireActivity("waiting")
 
 		process, kill := context.WithCancel(ctx)
 		go func() { _ = jobs.Execute(process, "reboot") }()
 		time.Sleep(time.Minute)
-		requireActivity("running", false)
+		requireActivity("running")
+
 		var watched []string
 		go func() {
-			_ = jobs.Watch(
-				ctx,
-				"reboot",
-				func(s job.Status) error { watched = append(watched, s.Activity); return nil },
-			)
+			_ = jobs.Watch(ctx, "reboot", func(s job.Status) error {
+				watched = append(watched, s.Activity)
+				return nil
+			})
 		}()
 		synctest.Wait()
 
 		kill()
 		time.Sleep(time.Hour)
 		synctest.Wait()
-		requireActivity("interrupted", true)
+		requireActivity("interrupted")
 		require.Equal(t, []string{"running", "interrupted"}, watched)
+
+		// A conflicting request is not told to wait for a job that is not running.
 		_, err = jobs.Submit(ctx, ncn.Spec{Op: ncn.OpDrain, Hosts: []string{"worker1"}})
 		require.ErrorAs(t, err, new(*lifecycle.LockedError))
 		require.NotContains(t, err.Error(), "wait")

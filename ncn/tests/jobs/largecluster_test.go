@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -14,33 +13,38 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/memkube"
+	"github.com/ncnkit/lifecycle/internal/test/rig"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-type countedKube struct {
+// countingKube counts the requests for all Nodes, and the pods that were read.
+type countingKube struct {
 	kube.API
 	nodeLists, pods atomic.Int64
 }
 
-func (c *countedKube) Nodes(ctx context.Context) ([]kube.Node, error) {
+func (c *countingKube) Nodes(ctx context.Context) ([]kube.Node, error) {
 	c.nodeLists.Add(1)
 	return c.API.Nodes(ctx)
 }
 
-func (c *countedKube) Pods(ctx context.Context, q kube.PodQuery) (kube.PodList, error) {
+func (c *countingKube) Pods(ctx context.Context, q kube.PodQuery) (kube.PodList, error) {
 	list, err := c.API.Pods(ctx, q)
 	c.pods.Add(int64(len(list.Pods)))
 	return list, err
 }
 
-// countLists returns the lists that do makes, in a cluster with a Deployment for each worker.
-func countLists(t *testing.T, workers, replicas int, do func(context.Context, *ncn.Site, []string) error) *countedKube {
-	api := &countedKube{}
-	synctest.Test(t, func(t *testing.T) {
-		cluster := fakes.NewCluster(t, fakes.Layout{Kubeadm: true, Masters: 1, Workers: workers})
-		all, err := cluster.Nodes(t.Context())
+// countLists counts the reads of do, in a cluster with one Deployment for each worker.
+func countLists(
+	t *testing.T,
+	workers, replicas int,
+	do func(context.Context, *ncn.Site, []string) error,
+) *countingKube {
+	api := &countingKube{}
+	rig.Run(t, fakes.Layout{Kubeadm: true, Masters: 1, Workers: workers}, func(t *testing.T, f *rig.Fixture) {
+		all, err := f.Nodes(t.Context())
 		require.NoError(t, err)
 		var names []string
 		withBMCs := map[string]lifecycle.Node{}
@@ -50,6 +54,7 @@ func countLists(t *testing.T, workers, replicas int, do func(context.Context, *n
 				names = append(names, n.Name)
 			}
 		}
+
 		for i := range names {
 			app := memkube.Workload{
 				Kind: "Deployment", Namespace: "prod", Name: fmt.Sprint("app-", i), Replicas: replicas,
@@ -57,13 +62,14 @@ func countLists(t *testing.T, workers, replicas int, do func(context.Context, *n
 			for j := range app.Replicas {
 				app.On = append(app.On, names[(i+j)%workers])
 			}
-			cluster.Kubernetes().AddWorkload(app)
+			f.Kubernetes().AddWorkload(app)
 		}
 		time.Sleep(time.Minute)
-		api.API = cluster.Kube()
+
+		api.API = f.Kube()
 		site := &ncn.Site{
 			Inventory: kube.Inventory{API: api, Overrides: withBMCs},
-			Exec:      cluster.Exec(), Kube: api, Power: cluster.Power(), Journal: cluster.Journal(),
+			Exec:      f.Exec(), Kube: api, Power: f.Power(), Journal: f.Journal(),
 		}
 		require.NoError(t, do(t.Context(), site, names))
 	})
@@ -75,7 +81,11 @@ func TestRebootReadsOnlyThePodsOfItsWorkloads(t *testing.T) {
 	reboot := func(ctx context.Context, site *ncn.Site, names []string) error {
 		return job.New(site.Journal, ncn.Kind(site)).Run(ctx, ncn.Spec{Op: ncn.OpReboot, Hosts: names[10:11]})
 	}
-	few, many := countLists(t, 20, 10, reboot), countLists(t, 200, 10, reboot)
+	const replicas, smallCluster, largeCluster = 10, 20, 200
+
+	few := countLists(t, smallCluster, replicas, reboot)
+	many := countLists(t, largeCluster, replicas, reboot)
+
 	require.LessOrEqual(t, many.pods.Load(), few.pods.Load()*3/2, "pods read for one reboot")
 }
 
@@ -85,9 +95,13 @@ func TestPreflightDoesNotListAllNodesForEachHost(t *testing.T) {
 		p, err := job.New(site.Journal, ncn.Kind(site)).Preview(ctx, ncn.Spec{Op: ncn.OpReboot, Hosts: names})
 		return cmp.Or(err, p.Err())
 	}
+
 	for _, replicas := range []int{1, 10} {
 		t.Run(fmt.Sprintf("%d replicas", replicas), func(t *testing.T) {
-			api := countLists(t, 100, replicas, preview)
+			const workers = 100
+
+			api := countLists(t, workers, replicas, preview)
+
 			require.LessOrEqual(t, api.nodeLists.Load(), int64(2), "lists of all Nodes for 100 hosts")
 		})
 	}
@@ -95,11 +109,14 @@ func TestPreflightDoesNotListAllNodesForEachHost(t *testing.T) {
 
 // No host can start during a soak, whatever Kubernetes says.
 func TestSoakDoesNotListAllNodes(t *testing.T) {
-	api := countLists(t, 10, 10, func(ctx context.Context, site *ncn.Site, names []string) error {
+	const workers, replicas = 10, 10
+
+	api := countLists(t, workers, replicas, func(ctx context.Context, site *ncn.Site, names []string) error {
 		spec := ncn.Spec{Op: ncn.OpReboot, Hosts: names[:2]}
 		spec.Policy.Canary = 1
 		spec.Policy.Waves.Soak = lifecycle.Duration(time.Hour)
 		return job.New(site.Journal, ncn.Kind(site)).Run(ctx, spec)
 	})
+
 	require.LessOrEqual(t, api.nodeLists.Load(), int64(2), "lists of all Nodes for two hosts")
 }

@@ -17,21 +17,22 @@ import (
 )
 
 func TestPostUpgrade(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		cluster := fakes.NewCluster(t, fakes.Layout{Masters: 3, Workers: 1, Storage: 2})
-		s001 := cluster.Machine("ncn-s001").XName()
-		require.NoError(t, bss.Update(t.Context(), cluster.BSS(), s001, func(e *bss.Entry) error {
+	rig.Run(t, fakes.Layout{Masters: 3, Workers: 1, Storage: 2}, func(t *testing.T, f *rig.Fixture) {
+		s001 := f.Machine("ncn-s001").XName()
+		require.NoError(t, bss.Update(t.Context(), f.BSS(), s001, func(e *bss.Entry) error {
 			return bss.SetUserData(e, "runcmd", []any{
 				"/srv/cray/update_ca_certs.py", "/srv/cray/storage-ceph-cloudinit.sh", "true",
 			})
 		}))
+
 		for range 2 { // a second time changes nothing more
-			require.NoError(t, ncn.PostUpgrade(t.Context(), cluster.Site().Host("ncn-m001")))
-			require.NoError(t, ncn.PostUpgrade(t.Context(), cluster.Site().Host("ncn-s001")))
+			require.NoError(t, ncn.PostUpgrade(t.Context(), f.Site.Host("ncn-m001")))
+			require.NoError(t, ncn.PostUpgrade(t.Context(), f.Site.Host("ncn-s001")))
 		}
-		require.Len(t, cluster.Machine("ncn-m001").ListPathsUnder("/var/log/csm"), 4)
-		require.Equal(t, []string{"node-exporter", "alertmanager"}, fakeaccess.ClusterOf(cluster).CephServices())
-		commands, _ := bss.GetUserData(rig.GetBSSEntry(t, cluster, s001), "runcmd")
+
+		require.Len(t, f.Machine("ncn-m001").ListPathsUnder("/var/log/csm"), 4, "one log for each release script")
+		require.Equal(t, []string{"node-exporter", "alertmanager"}, fakeaccess.ClusterOf(f.Cluster).CephServices())
+		commands, _ := bss.GetUserData(rig.GetBSSEntry(t, f.Cluster, s001), "runcmd")
 		require.Equal(t, []any{
 			"/srv/cray/update_ca_certs.py", "/srv/cray/scripts/common/pre-load-images.sh", "true",
 		}, commands)
@@ -52,7 +53,9 @@ func TestPostUpgradeRefusesUnknownImages(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		site := rig.NewThreeMasterCluster(t).Site()
 		site.Exec = diskBootRunner{site.Exec}
+
 		err := ncn.PostUpgrade(t.Context(), site.Host("ncn-m002"))
+
 		require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(err), "%v", err)
 		require.ErrorContains(t, err, "booted from its disk")
 	})
@@ -63,7 +66,9 @@ func TestPostUpgradeRefusesDifferentImages(t *testing.T) {
 		cluster := rig.NewThreeMasterCluster(t)
 		require.NoError(t, ncn.Rebuild(t.Context(), cluster.Site().Host("ncn-w001"), ncn.Worker,
 			ncn.Image("ncn-images/k8s", "0.1.110"), ncn.Waive("image-release", "the test needs two releases")))
+
 		err := ncn.PostUpgrade(t.Context(), cluster.Site().Host("ncn-m002"))
+
 		require.ErrorIs(t, err, lifecycle.Precondition)
 		require.ErrorContains(t, err, "CSM 1.0 on ncn-w001")
 		require.Empty(t, cluster.Machine("ncn-m002").ListPathsUnder("/var/log/csm"))

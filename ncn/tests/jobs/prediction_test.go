@@ -12,6 +12,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/test/rig"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -26,22 +27,29 @@ func listDeferredHosts(s job.Status) (names []string) {
 	return names
 }
 
-func blockDNS(cluster *fakes.Cluster, _ *ncn.Site) {
-	cluster.Kubernetes().AddBudget(kube.PodDisruptionBudget{
+// blockDNS adds a PodDisruptionBudget that allows no eviction of a DNS pod.
+func blockDNS(f *rig.Fixture) {
+	f.Kubernetes().AddBudget(kube.PodDisruptionBudget{
 		Meta:           kube.Meta{Namespace: "kube-system", Name: "dns"},
 		Selector:       &kube.Selector{MatchLabels: map[string]string{"k8s-app": "kube-dns"}},
 		MaxUnavailable: "0",
 	})
 }
 
+// addBusyCheck adds a check that never allows a disruption.
+func addBusyCheck(f *rig.Fixture) {
+	busy := func(context.Context, ncn.Task) error { return errors.New("busy") }
+	f.Site.Checks = []ncn.Check{{Name: "quiet", Before: ncn.Disruption, Run: busy}}
+}
+
 func TestTimerPreviewDefersTheNodesWhoseDrainIsBlocked(t *testing.T) {
-	runWithWorkers(t, 3, func(t *testing.T, cluster *fakes.Cluster, site *ncn.Site, _ *job.Service) {
-		blockDNS(cluster, site)
+	rig.Run(t, withWorkers(3), func(t *testing.T, f *rig.Fixture) {
+		blockDNS(f)
 		workers := []string{"worker1", "worker2", "worker3"}
 		for _, name := range workers {
-			require.NoError(t, cluster.Machine(name).WriteFile("/run/reboot-required", fakes.File{}))
+			require.NoError(t, f.Machine(name).WriteFile("/run/reboot-required", fakes.File{}))
 		}
-		timer := ncn.Timer{Site: site, Spec: ncn.Spec{Op: ncn.OpReboot, Hosts: workers}}
+		timer := ncn.Timer{Site: f.Site, Spec: ncn.Spec{Op: ncn.OpReboot, Hosts: workers}}
 		preview, err := timer.Preview(t.Context())
 		require.NoError(t, err)
 
@@ -53,78 +61,66 @@ func TestTimerPreviewDefersTheNodesWhoseDrainIsBlocked(t *testing.T) {
 }
 
 func TestPreviewDefersTheNodesWhoseDrainIsBlocked(t *testing.T) {
-	addBarePods := func(cluster *fakes.Cluster, _ *ncn.Site) {
+	addBarePods := func(f *rig.Fixture) {
 		for _, node := range []string{"worker1", "worker2"} {
-			cluster.Kubernetes().AddPod(kube.Pod{Meta: kube.Meta{Name: "debug-" + node}, Node: node})
+			f.Kubernetes().AddPod(kube.Pod{Meta: kube.Meta{Name: "debug-" + node}, Node: node})
 		}
 	}
-	failCheck := func(_ *fakes.Cluster, site *ncn.Site) {
-		site.Checks = []ncn.Check{
-			{
-				Name:   "quiet",
-				Before: ncn.Disruption,
-				Run:    func(context.Context, ncn.Task) error { return errors.New("busy") },
-			},
-		}
-	}
-	for name, tt := range map[string]struct {
-		prepare func(*fakes.Cluster, *ncn.Site)
+	tests := map[string]struct {
+		prepare func(*rig.Fixture)
 		nodes   int
 		want    lifecycle.State
 	}{
-		"budget":                {blockDNS, 3, lifecycle.StateDeferred},
-		"budget, single node":   {blockDNS, 1, lifecycle.StateFailed},
-		"bare pods":             {addBarePods, 3, lifecycle.StateDeferred},
-		"check":                 {failCheck, 3, lifecycle.StateDeferred},
-		"check, until it halts": {failCheck, 4, lifecycle.StateFailed},
-	} {
-		t.Run(name, func(t *testing.T) {
-			runWithWorkers(t, 4, func(t *testing.T, cluster *fakes.Cluster, site *ncn.Site, jobs *job.Service) {
-				tt.prepare(cluster, site)
-				spec := ncn.Spec{Op: ncn.OpReboot}
-				for i := range tt.nodes {
-					spec.Hosts = append(spec.Hosts, fmt.Sprint("worker", i+1))
-				}
-				preview, err := jobs.Preview(t.Context(), spec)
-				require.NoError(t, err)
+		"budget":                {prepare: blockDNS, nodes: 3, want: lifecycle.StateDeferred},
+		"budget, single node":   {prepare: blockDNS, nodes: 1, want: lifecycle.StateFailed},
+		"bare pods":             {prepare: addBarePods, nodes: 3, want: lifecycle.StateDeferred},
+		"check":                 {prepare: addBusyCheck, nodes: 3, want: lifecycle.StateDeferred},
+		"check, until it halts": {prepare: addBusyCheck, nodes: 4, want: lifecycle.StateFailed},
+	}
 
-				err = jobs.Run(t.Context(), spec, job.WithID("real"))
+	for name, tt := range tests {
+		rig.Subtest(t, name, withWorkers(4), func(t *testing.T, f *rig.Fixture) {
+			jobs := f.Jobs()
+			tt.prepare(f)
+			spec := ncn.Spec{Op: ncn.OpReboot}
+			for i := range tt.nodes {
+				spec.Hosts = append(spec.Hosts, fmt.Sprint("worker", i+1))
+			}
+			preview, err := jobs.Preview(t.Context(), spec)
+			require.NoError(t, err)
 
-				require.Equal(t, tt.want, lifecycle.StateOf(err), err)
-				status, err := jobs.Get(t.Context(), "real")
-				require.NoError(t, err)
-				require.Equal(t, listDeferredHosts(status), listDeferredHosts(preview.Job))
-				require.Len(t, preview.Schedule.Deferred, len(listDeferredHosts(status)))
-				require.Equal(t, tt.want == lifecycle.StateFailed, preview.Err() != nil, preview.Err())
-			})
+			err = jobs.Run(t.Context(), spec, job.WithID("real"))
+
+			require.Equal(t, tt.want, lifecycle.StateOf(err), err)
+			status, err := jobs.Get(t.Context(), "real")
+			require.NoError(t, err)
+			require.Equal(t, listDeferredHosts(status), listDeferredHosts(preview.Job))
+			require.Len(t, preview.Schedule.Deferred, len(listDeferredHosts(status)))
+			require.Equal(t, tt.want == lifecycle.StateFailed, preview.Err() != nil, preview.Err())
 		})
 	}
 }
 
 func TestBackupOfAllNodesGoesOnPastADeadNode(t *testing.T) {
 	for _, op := range []ncn.Op{ncn.OpBackup, ncn.OpValidate} {
-		t.Run(string(op), func(t *testing.T) {
-			runWithWorkers(t, 3, func(t *testing.T, cluster *fakes.Cluster, site *ncn.Site, jobs *job.Service) {
-				site.Checks = []ncn.Check{{Name: "up", Ops: []ncn.Op{ncn.OpValidate}, Script: "true"}}
-				cluster.HandleCommand(
-					"check.up",
-					func(*fakes.Machine, []string, io.Reader, io.Writer, io.Writer) error {
-						return nil
-					},
-				)
-				cluster.Machine("worker1").Crash()
-				time.Sleep(10 * time.Minute)
-				spec := ncn.Spec{Op: op, Hosts: []string{"worker1", "worker2", "worker3"}}
-
-				err := jobs.Run(t.Context(), spec, job.WithID("all"))
-
-				require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(err))
-				status, err := jobs.Get(t.Context(), "all")
-				require.NoError(t, err)
-				for _, host := range status.Hosts {
-					require.Equal(t, host.Name != "worker1", host.State == job.HostDone, host)
-				}
+		rig.Subtest(t, string(op), withWorkers(3), func(t *testing.T, f *rig.Fixture) {
+			jobs := f.Jobs()
+			f.Site.Checks = []ncn.Check{{Name: "up", Ops: []ncn.Op{ncn.OpValidate}, Script: "true"}}
+			f.HandleCommand("check.up", func(*fakes.Machine, []string, io.Reader, io.Writer, io.Writer) error {
+				return nil
 			})
+			f.Machine("worker1").Crash()
+			time.Sleep(10 * time.Minute)
+			spec := ncn.Spec{Op: op, Hosts: []string{"worker1", "worker2", "worker3"}}
+
+			err := jobs.Run(t.Context(), spec, job.WithID("all"))
+
+			require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(err))
+			status, err := jobs.Get(t.Context(), "all")
+			require.NoError(t, err)
+			for _, host := range status.Hosts {
+				require.Equal(t, host.Name != "worker1", host.State == job.HostDone, host)
+			}
 		})
 	}
 }

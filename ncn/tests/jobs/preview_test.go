@@ -50,7 +50,7 @@ func TestPreviewPlansEachNodeOnce(t *testing.T) {
 	accepted := map[string]ncn.Consent{"worker2": {Accept: map[string]string{"data:/srv/b": rig.Reason}}}
 	session := maintenance.Session{Workflow: "reboot", Hosts: hosts, State: maintenance.StateWaiting}
 	require.NoError(t, json.Unmarshal([]byte(`"1999-01-01 00:00:00"`), &session.StartAt))
-	for name, c := range map[string]struct {
+	tests := map[string]struct {
 		spec  job.Spec
 		inJob []string
 	}{
@@ -58,7 +58,9 @@ func TestPreviewPlansEachNodeOnce(t *testing.T) {
 		"accepted loss": {rig.RebuildSpec(hosts...).WithConsent(accepted), hosts},
 		"idle node":     {ncn.Spec{Op: ncn.OpMaintain, Hosts: hosts, Policy: rollout.Policy{Canary: 1}}, hosts[1:]},
 		"session":       {session, hosts},
-	} {
+	}
+
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 				rig.PutDataOnSystemDisk(n.Machine, "/dev/sda2", "/srv/b")
@@ -69,7 +71,8 @@ func TestPreviewPlansEachNodeOnce(t *testing.T) {
 				sessions.Workflows = map[string]ncn.Spec{"reboot": {Op: ncn.OpReboot}}
 				jobs := job.New(n.Site.Journal, ncn.Kind(n.Site), maintenance.Kind(sessions))
 
-				p, err := jobs.Preview(t.Context(), c.spec)
+				p, err := jobs.Preview(t.Context(), tt.spec)
+
 				require.NoError(t, err)
 				require.NoError(t, p.Err())
 				calls := 1
@@ -77,8 +80,8 @@ func TestPreviewPlansEachNodeOnce(t *testing.T) {
 					calls = 2
 				}
 				require.Equal(t, map[string]int{"worker1": 1, "worker2": calls, "worker3": calls}, counter.plans)
-				require.Equal(t, c.inJob, listPreviewedHosts(p))
-				require.Len(t, p.Schedule.Hosts, len(c.inJob))
+				require.Equal(t, tt.inJob, listPreviewedHosts(p))
+				require.Len(t, p.Schedule.Hosts, len(tt.inJob))
 				require.Len(t, ncn.PreviewDetailsOf(p).Nodes, len(hosts))
 				require.NotEmpty(t, p.Job.Hosts[0].Steps)
 				require.Empty(t, n.Cluster.Calls())
@@ -87,7 +90,7 @@ func TestPreviewPlansEachNodeOnce(t *testing.T) {
 				require.NoError(t, err)
 				submitted, err := jobs.Get(t.Context(), id)
 				require.NoError(t, err)
-				require.Len(t, submitted.Hosts, len(c.inJob))
+				require.Len(t, submitted.Hosts, len(tt.inJob))
 			})
 		})
 	}
@@ -96,9 +99,12 @@ func TestPreviewPlansEachNodeOnce(t *testing.T) {
 func TestPreviewRefusesAnUnlistedLossLikeSubmit(t *testing.T) {
 	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		accepted := map[string]ncn.Consent{"worker2": {Accept: map[string]string{"volume:db": rig.Reason}}}
-		jobs, spec := rig.NewJobService(n.Site), rig.RebuildSpec("worker1", "worker2").WithConsent(accepted)
+		jobs := rig.NewJobService(n.Site)
+		spec := rig.RebuildSpec("worker1", "worker2").WithConsent(accepted)
+
 		p, previewed := jobs.Preview(t.Context(), spec)
 		_, submitted := jobs.Submit(t.Context(), spec)
+
 		for _, err := range []error{previewed, p.Err(), submitted} {
 			require.ErrorIs(t, err, lifecycle.Invalid)
 		}
@@ -111,7 +117,9 @@ func TestPreviewKeepsTheCallersDisks(t *testing.T) {
 	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		spec := rig.RebuildSpec("worker2")
 		spec.ExpectedDisks = map[string][]string{"worker2": {"wwn-0x5000000000000001"}}
+
 		p, err := rig.NewJobService(n.Site).Preview(t.Context(), spec)
+
 		require.NoError(t, err)
 		require.ErrorIs(t, p.Err(), lifecycle.Precondition)
 		require.Equal(t, spec, p.Spec)
@@ -119,17 +127,19 @@ func TestPreviewKeepsTheCallersDisks(t *testing.T) {
 }
 
 func TestAwaitPreviewWaitsForTheDisruptionOfARunningJob(t *testing.T) {
-	rig.Subtest(t, "master", rig.LayoutWith("ncn-s002"), func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, rig.LayoutWith("ncn-s002"), func(t *testing.T, f *rig.Fixture) {
 		first := make(chan error, 1)
 		go func() { first <- ncn.Rebuild(t.Context(), f.Site.Host("ncn-m001"), ncn.AnyRole) }()
 		for f.Machine("ncn-m001").IsUp() && len(first) == 0 {
 			f.Wait(time.Second)
 		}
 		f.Wait(time.Minute)
+
 		var cause string
 		spec := ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{"ncn-m003"}, Role: ncn.AnyRole}
 		p, err := f.Site.AwaitPreview(t.Context(), f.Jobs(), spec, func(n ncn.NodePreview) { cause = n.WaitReason },
 			job.SkipSteps(), job.AllowWaiting())
+
 		require.NoError(t, <-first)
 		require.NoError(t, err)
 		require.NoError(t, p.Err())
