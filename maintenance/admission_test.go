@@ -4,6 +4,7 @@ import (
 	"context"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -15,11 +16,6 @@ import (
 	"github.com/ncnkit/lifecycle/maintenance"
 	"github.com/ncnkit/lifecycle/ncn"
 )
-
-func newJobs(site *ncn.Site) *job.Service {
-	config := maintenance.Config{Site: site, Workflows: rebootAndRebuildWorkflows()}
-	return job.New(site.Journal, ncn.Kind(site), maintenance.Kind(config))
-}
 
 // A second rebuild of a node that waits in an open job is refused, or joins that job.
 func TestOneAdmissionRule(t *testing.T) {
@@ -36,30 +32,35 @@ func TestOneAdmissionRule(t *testing.T) {
 			Workflow: "rebuild",
 		},
 	}
+
 	for first := range specs {
 		t.Run(first, func(t *testing.T) {
-			runInSynctest(t, fakes.Layout{Masters: 3, Workers: 3},
-				func(ctx context.Context, t *testing.T, s *testCluster) {
-					id, err := newJobs(s.Site()).Submit(ctx, specs[first])
-					require.NoError(t, err)
-					for second, spec := range specs {
-						other, err := newJobs(s.Site()).Submit(ctx, spec)
-						if second == first {
-							require.NoError(t, err)
-							require.Equal(t, id, other)
-						} else {
-							require.ErrorIs(t, err, lifecycle.Conflict, second)
-						}
-					}
-					err = ncn.Rebuild(ctx, s.Site().Host(hosts[0]), ncn.Worker)
-					if first == "job" { // the operation has an equal spec
+			synctest.Test(t, func(t *testing.T) {
+				ctx := t.Context()
+				cluster := newTestCluster(t, fakes.Layout{Masters: 3, Workers: 3})
+				id, err := newJobs(cluster.Site()).Submit(ctx, specs[first])
+				require.NoError(t, err)
+
+				for second, spec := range specs {
+					other, err := newJobs(cluster.Site()).Submit(ctx, spec)
+					if second == first {
 						require.NoError(t, err)
+						require.Equal(t, id, other)
 					} else {
-						require.ErrorIs(t, err, lifecycle.Conflict)
+						require.ErrorIs(t, err, lifecycle.Conflict, second)
 					}
-					require.NoError(t, newJobs(s.Site()).Execute(ctx, id))
-					require.Equal(t, 2, s.Machine(hosts[0]).Generation())
-				})
+				}
+
+				err = ncn.Rebuild(ctx, cluster.Site().Host(hosts[0]), ncn.Worker)
+				if first == "job" { // the operation has an equal spec
+					require.NoError(t, err)
+				} else {
+					require.ErrorIs(t, err, lifecycle.Conflict)
+				}
+
+				require.NoError(t, newJobs(cluster.Site()).Execute(ctx, id))
+				require.Equal(t, 2, cluster.Machine(hosts[0]).Generation())
+			})
 		})
 	}
 }
@@ -68,18 +69,22 @@ func TestOneAdmissionRule(t *testing.T) {
 // rebuild takes that cordon over, and returns the node to service. A rolling reboot waits for the
 // uncordon.
 func TestRebuildJobAfterACanceledRebuild(t *testing.T) {
-	runInSynctest(t, fakes.Layout{Masters: 3, Workers: 3}, func(ctx context.Context, t *testing.T, s *testCluster) {
-		jobs, hosts := newJobs(s.Site()), []string{"ncn-w001"}
+	synctest.Test(t, func(t *testing.T) {
+		ctx := t.Context()
+		cluster := newTestCluster(t, fakes.Layout{Masters: 3, Workers: 3})
+		jobs := newJobs(cluster.Site())
+		hosts := []string{"ncn-w001"}
 		rolling := rollout.Policy{MaxUnavailable: rollout.IntOrPercent{Count: 1}}
-		isCordoned := func() bool { node, _ := s.Kubernetes().Node(hosts[0]); return node.Unschedulable }
+		isCordoned := func() bool { node, _ := cluster.Kubernetes().Node(hosts[0]); return node.Unschedulable }
 		run := func(spec ncn.Spec, id string) lifecycle.State {
 			ctx, stop := context.WithTimeout(ctx, 10*time.Hour)
 			defer stop()
 			return lifecycle.StateOf(jobs.Run(ctx, spec, job.WithID(id)))
 		}
+
 		var canceled error
 		cancel := sync.OnceFunc(func() { canceled = jobs.Cancel(ctx, "first", "a mistake") })
-		s.OnCall(func(c fakes.Call) error {
+		cluster.OnCall(func(c fakes.Call) error {
 			if c.By.Step == "power-off" {
 				cancel()
 			}
@@ -90,20 +95,15 @@ func TestRebuildJobAfterACanceledRebuild(t *testing.T) {
 		require.NoError(t, canceled)
 		require.True(t, isCordoned())
 
-		require.Equal(
-			t,
-			lifecycle.StateDeferred,
-			run(ncn.Spec{Op: ncn.OpReboot, Hosts: hosts, Policy: rolling}, "waits"),
-		)
+		rollingReboot := ncn.Spec{Op: ncn.OpReboot, Hosts: hosts, Policy: rolling}
+		require.Equal(t, lifecycle.StateDeferred, run(rollingReboot, "waits"))
 		require.NoError(t, jobs.Cancel(ctx, "waits", "rebuild it"))
-		require.Equal(
-			t,
-			lifecycle.StateFailed,
-			run(ncn.Spec{Op: ncn.OpReboot, Hosts: hosts}, "on"),
-			"partially rebuilt",
-		)
-		require.True(t, s.Machine(hosts[0]).IsUp())
+
+		reboot := ncn.Spec{Op: ncn.OpReboot, Hosts: hosts}
+		require.Equal(t, lifecycle.StateFailed, run(reboot, "on"), "partially rebuilt")
+		require.True(t, cluster.Machine(hosts[0]).IsUp())
 		require.True(t, isCordoned())
+
 		require.Equal(t, lifecycle.StateDone, run(rebuild, "second"))
 		require.False(t, isCordoned())
 	})
@@ -111,24 +111,33 @@ func TestRebuildJobAfterACanceledRebuild(t *testing.T) {
 
 func TestSessionThatCannotRunIsRefused(t *testing.T) {
 	site := fakes.NewCluster(t, fakes.Layout{Masters: 3, Workers: 2}).Site()
-	for _, workflow := range []ncn.Spec{
-		{Op: ncn.OpReboot, Policy: rollout.Policy{Canary: 1}}, {Op: ncn.OpRebuild, Role: ncn.Worker},
-	} {
-		jobs := job.New(nil, maintenance.Kind(maintenance.Config{
-			Site: site, Workflows: map[string]ncn.Spec{"own": workflow},
-		}))
-		session := mustParseSession(t, twoHosts)
-		session.Workflow, session.Hosts, session.Actions = "own", []string{"ncn-w001", "ncn-m002"}, nil
-		_, err := jobs.Submit(t.Context(), session)
-		require.ErrorIs(t, err, lifecycle.Invalid, workflow.Op)
+	tests := map[string]ncn.Spec{
+		"a workflow with a policy":    {Op: ncn.OpReboot, Policy: rollout.Policy{Canary: 1}},
+		"a workflow for another role": {Op: ncn.OpRebuild, Role: ncn.Worker},
+	}
+
+	for name, workflow := range tests {
+		t.Run(name, func(t *testing.T) {
+			jobs := job.New(nil, maintenance.Kind(maintenance.Config{
+				Site: site, Workflows: map[string]ncn.Spec{"own": workflow},
+			}))
+
+			_, err := jobs.Submit(t.Context(), newSession("own", nil, "ncn-w001", "ncn-m002"))
+
+			require.ErrorIs(t, err, lifecycle.Invalid)
+		})
 	}
 }
 
 func TestSessionWithAMalformedPluginIsRefused(t *testing.T) {
-	w := fakes.NewCluster(t, fakes.Layout{Workers: 2})
-	for _, work := range []ncn.Work{ncn.Script{}, ncn.Func(nil)} {
-		site := siteWithPlugins(w, newPlugin("flash", ncn.Drained, work))
-		_, err := newJobs(site).Preview(t.Context(), newSession("default", site.Actions, "ncn-w001"))
-		require.ErrorIs(t, err, lifecycle.Invalid)
+	cluster := &testCluster{Cluster: fakes.NewCluster(t, fakes.Layout{Workers: 2})}
+	for name, work := range map[string]ncn.Work{"empty script": ncn.Script{}, "nil function": ncn.Func(nil)} {
+		t.Run(name, func(t *testing.T) {
+			site := siteWithPlugins(cluster, newPlugin("flash", ncn.Drained, work))
+
+			_, err := newJobs(site).Preview(t.Context(), newSession("default", site.Actions, "ncn-w001"))
+
+			require.ErrorIs(t, err, lifecycle.Invalid)
+		})
 	}
 }

@@ -22,6 +22,7 @@ func ExampleKind() {
 	site := fakes.New(fakes.Layout{Workers: 2, Fast: true}).Site()
 	site.Actions = []ncn.Action{{Name: "license", Phase: ncn.Drained, Applies: ncn.OnRequest, Do: ncn.Func(renew)}}
 	jobs := job.New(site.Journal, maintenance.Kind(maintenance.Config{Site: site}))
+
 	err := jobs.Run(context.Background(), maintenance.Session{
 		Hosts: []string{"ncn-w001", "ncn-w002"}, State: "MAINTENANCE", StartAt: maintenance.Time{Time: time.Now()},
 		Workflow: "default",
@@ -46,10 +47,12 @@ func ExampleSession() {
 		Hosts: []string{"ncn-w001"}, State: "MAINTENANCE", Workflow: "default",
 		StartAt: maintenance.Time{Time: time.Now()},
 	}
+
 	id, err := jobs.Submit(ctx, session)
 	if err != nil {
 		log.Fatal(err)
 	}
+
 	all, _ := jobs.List(ctx, job.Filter{})
 	fmt.Println("sessions:", len(all))
 

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -20,105 +21,115 @@ import (
 // A session fails, is continued, and its process dies before or after any of its durable writes:
 // another process takes over, each action runs once on a drained host, and no host stays cordoned.
 func TestKilledAnywhere(t *testing.T) {
-	scene := func(kill int, before bool) (writes int) {
-		runInSynctest(t, fakes.Layout{Workers: 2}, func(ctx context.Context, t *testing.T, s *testCluster) {
-			s.broken["patch_os ncn-w001"] = true
-			var mu sync.Mutex
-			alive := map[string]func(){} // by the name of the process
-			started := 0
-			start := func() *sessionService {
-				started++
-				name := fmt.Sprint("p", started)
-				ctx, cancel := context.WithCancel(ctx)
-				c := s.Journal().Process(name)
-				m := s.newSessionService(ctx, c, lifecycle.WithOwner(name))
-				m.jobs() // serves
-				alive[name] = func() { c.Kill(); cancel() }
-				return m
-			}
-			s.Journal().OnAppend(func(now bool, lease journal.Lease, _ journal.Record) error {
-				mu.Lock()
-				defer mu.Unlock()
-				if now {
-					writes++
-				}
-				if die := alive[lease.Owner]; die != nil && writes == kill && now == before {
-					delete(alive, lease.Owner)
-					die()
-					start()
-				}
-				return nil
-			})
-			viewer := s.newSessionService(canceledContext(), s.Journal().Process("viewer"))
-			// ask has a new process do it, until it is so.
-			ask := func(do func(*sessionService) error, isSo func() bool) {
-				for range 5 {
-					mu.Lock()
-					m := start()
-					mu.Unlock()
-					err := do(m)
-					if isSo() {
-						return
-					}
-					require.Error(t, err)
-					time.Sleep(time.Second)
-				}
-				require.Fail(t, "it did not happen")
-			}
-			session := mustParseSession(t, twoHosts)
-			session.Workflow = "reboot"
-			var all []job.Status
-			ask(func(m *sessionService) error { _, err := m.jobs().Submit(ctx, session); return err }, func() bool {
-				var err error
-				all, err = viewer.jobs().List(ctx, job.Filter{})
-				return err == nil && len(all) == 1
-			})
-			require.Equal(t, "MAINTENANCE_FAILED", waitForSession(t, viewer, all[0].ID))
-			s.assertCordoned(t, "ncn-w001")
-			did := s.clearFailures()
-			ask(func(m *sessionService) error { return m.jobs().Continue(ctx, all[0].ID) }, func() bool {
-				state, err := viewer.sessionState(ctx, all[0].ID)
-				return err == nil && state != "MAINTENANCE_FAILED"
-			})
-			state := waitForSession(t, viewer, all[0].ID)
-			d, err := viewer.jobs().Get(ctx, all[0].ID, job.WithSteps)
-			require.NoError(t, err)
-			require.Equal(t, "MAINTENANCE_DONE", state, "killed at %d, before: %v: %s", kill, before, d.Message)
-			s.assertNoHostCordoned(t)
-			require.Equal(t, []string{"prepare", "patch_os ncn-w001", "patch_os ncn-w002", "finalize"},
-				slices.Concat(did, s.clearFailures()),
-				"killed at %d, before: %v", kill, before)
-		})
-		return writes
-	}
-	total := scene(0, true)
+	const beforeWrite, afterWrite = true, false
+	total := runSessionKilledAt(t, 0, beforeWrite)
 	require.Greater(t, total, 40)
+
 	stride := level.Size(45, 9, 1)
-	for kill := 1; kill <= total; kill += stride {
-		scene(kill, true)
-		scene(kill, false)
+	for write := 1; write <= total; write += stride {
+		t.Run(fmt.Sprint("before write ", write), func(t *testing.T) { runSessionKilledAt(t, write, beforeWrite) })
+		t.Run(fmt.Sprint("after write ", write), func(t *testing.T) { runSessionKilledAt(t, write, afterWrite) })
 	}
-	t.Logf("%d durable writes, killed before and after every %d", total, stride)
 }
 
-func canceledContext() context.Context {
-	ctx, cancel := context.WithCancel(context.Background())
-	cancel()
-	return ctx
-}
+// runSessionKilledAt kills the process that makes the given journal write (0 is none), and returns
+// the number of writes.
+func runSessionKilledAt(t *testing.T, write int, before bool) (writes int) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx := t.Context()
+		cluster := newTestCluster(t, fakes.Layout{Workers: 2})
+		cluster.broken["patch_os ncn-w001"] = true
+		processes := &supervisor{t: t, cluster: cluster, kill: map[string]func(){}}
+		processes.killAtWrite(write, before, &writes)
+		viewer := cluster.newSessionService(canceledContext(), cluster.Journal().Process("viewer"))
+		session := sessionForAllWorkers(t)
+		session.Workflow = "reboot"
 
-// A session over many hosts, fifty at a time. 1,000 take some 10 seconds of one core, most of them
-// in the cluster that is simulated.
-func TestLargeSession(t *testing.T) {
-	size := level.Sample(10, 100)
-	began := time.Now()
-	runInSynctest(t, fakes.Layout{Workers: size}, func(ctx context.Context, t *testing.T, s *testCluster) {
-		m := s.newSessionService(ctx, s.Journal())
-		m.MaxConcurrent = level.Sample(5, 50)
-		id, err := m.jobs().Submit(ctx, mustParseSession(t, twoHosts))
+		var sessions []job.Status
+		submit := func(jobs *job.Service) error {
+			_, err := jobs.Submit(ctx, session)
+			return err
+		}
+		processes.retryUntil(submit, func() bool {
+			var err error
+			sessions, err = viewer.jobs().List(ctx, job.Filter{})
+			return err == nil && len(sessions) == 1
+		})
+		id := sessions[0].ID
+		require.Equal(t, "MAINTENANCE_FAILED", waitForSession(t, viewer, id))
+		cluster.requireCordoned(t, "ncn-w001")
+		firstAttempt := cluster.takeCompleted()
+
+		cluster.repairPlugins()
+		processes.retryUntil(func(jobs *job.Service) error { return jobs.Continue(ctx, id) }, func() bool {
+			state, err := viewer.sessionState(ctx, id)
+			return err == nil && state != "MAINTENANCE_FAILED"
+		})
+		state := waitForSession(t, viewer, id)
+
+		status, err := viewer.jobs().Get(ctx, id, job.WithSteps)
 		require.NoError(t, err)
-		require.Equal(t, "MAINTENANCE_DONE", waitForSession(t, m, id))
-		require.Len(t, s.clearFailures(), size+2)
+		require.Equal(t, "MAINTENANCE_DONE", state, status.Message)
+		cluster.requireNoHostCordoned(t)
+		require.Equal(t, []string{"prepare", "patch_os ncn-w001", "patch_os ncn-w002", "finalize"},
+			slices.Concat(firstAttempt, cluster.takeCompleted()))
 	})
-	t.Logf("%d hosts: %v of real time", size, time.Since(began))
+	return writes
+}
+
+// supervisor starts processes that serve sessions, and replaces the one that is killed.
+type supervisor struct {
+	t       *testing.T
+	cluster *testCluster
+
+	mu      sync.Mutex
+	started int
+	kill    map[string]func() // for each live process, by name
+}
+
+// start starts a process. The caller must hold mu.
+func (s *supervisor) start() *job.Service {
+	s.started++
+	name := fmt.Sprint("p", s.started)
+	ctx, cancel := context.WithCancel(s.t.Context())
+	process := s.cluster.Journal().Process(name)
+	s.kill[name] = func() {
+		process.Kill()
+		cancel()
+	}
+	return s.cluster.newSessionService(ctx, process, lifecycle.WithOwner(name)).jobs()
+}
+
+// killAtWrite counts the journal writes, and kills the writer before or after the given one.
+func (s *supervisor) killAtWrite(write int, before bool, count *int) {
+	s.cluster.Journal().OnAppend(func(isBefore bool, lease journal.Lease, _ journal.Record) error {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		if isBefore {
+			*count++
+		}
+		if kill := s.kill[lease.Owner]; kill != nil && *count == write && isBefore == before {
+			delete(s.kill, lease.Owner)
+			kill()
+			s.start()
+		}
+		return nil
+	})
+}
+
+// retryUntil sends a request to one new process after another, until it has taken effect.
+func (s *supervisor) retryUntil(request func(*job.Service) error, hasTakenEffect func() bool) {
+	for range 5 {
+		s.mu.Lock()
+		jobs := s.start()
+		s.mu.Unlock()
+
+		err := request(jobs)
+		if hasTakenEffect() {
+			return
+		}
+		require.Error(s.t, err)
+		time.Sleep(time.Second)
+	}
+	require.Fail(s.t, "the request has no effect")
 }

@@ -3,6 +3,7 @@ package maintenance_test
 import (
 	"context"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -15,10 +16,12 @@ import (
 )
 
 func TestNewSessionDoesNotJoinLastMonthsSession(t *testing.T) {
-	runInSynctest(t, fakes.Layout{Workers: 3}, func(ctx context.Context, t *testing.T, s *testCluster) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx := t.Context()
+		cluster := newTestCluster(t, fakes.Layout{Workers: 3})
 		flash := newPlugin("flash", ncn.Drained, ncn.Func(func(context.Context, ncn.Task) error { return nil }))
-		jobs := job.New(s.Journal(), maintenance.Kind(maintenance.Config{Site: siteWithPlugins(s.Cluster, flash)}))
-		session := mustParseSession(t, twoHosts)
+		jobs := job.New(cluster.Journal(), maintenance.Kind(maintenance.Config{Site: siteWithPlugins(cluster, flash)}))
+		session := sessionForAllWorkers(t)
 		session.Actions = []maintenance.Action{{Plugin: "flash", Type: maintenance.ActionHost}}
 		alive, die := context.WithCancel(ctx)
 		defer die()

@@ -42,64 +42,73 @@ func runPluginSteps(t *testing.T, work ncn.Work, params map[string]any) (journal
 	t.Helper()
 	j := journal.NewMemory()
 	err := engine.Run(t.Context(), planFromWork(work, params), engine.WithJournal(j))
-	status, lost := journal.ReadStatus(t.Context(), j, "r1")
-	require.NoError(t, lost)
+	status, readErr := journal.ReadStatus(t.Context(), j, "r1")
+	require.NoError(t, readErr)
 	return status, err
 }
 
 // A plug-in gets numbers as the session has them: the version 1.10 is not 1.1.
 func TestNumbersInMetadata(t *testing.T) {
-	runInSynctest(t, fakes.Layout{Workers: 1}, func(ctx context.Context, t *testing.T, s *testCluster) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx := t.Context()
+		cluster := newTestCluster(t, fakes.Layout{Workers: 1})
 		var got []string
-		s.HandleCommand("action.install",
+		cluster.HandleCommand("action.install",
 			func(_ *fakes.Machine, args []string, _ io.Reader, _, _ io.Writer) error {
 				got = args
 				return nil
 			})
-		m := s.newSessionService(ctx, s.Journal())
-		m.Site.Actions = []ncn.Action{newPlugin("install", ncn.Drained, ncn.Script{Run: "install"})}
-		session := mustParseSession(t, twoHosts)
-		require.NoError(t,
-			session.Merge(
-				[]byte(
-					`{"actions": [{"plugin": "install", "type": "host", "metadata": {"version": 1.10, "volume": 9007199254740993}}]}`,
-				),
-			))
-		id, err := m.jobs().Submit(ctx, session)
+		service := cluster.newSessionService(ctx, cluster.Journal())
+		service.Site.Actions = []ncn.Action{newPlugin("install", ncn.Drained, ncn.Script{Run: "install"})}
+		session := sessionForAllWorkers(t)
+		const change = `{"actions": [
+			{"plugin": "install", "type": "host", "metadata": {"version": 1.10, "volume": 9007199254740993}}
+		]}`
+		require.NoError(t, session.Merge([]byte(change)))
+
+		id, err := service.jobs().Submit(ctx, session)
 		require.NoError(t, err)
-		require.Equal(t, "MAINTENANCE_DONE", waitForSession(t, m, id))
+
+		require.Equal(t, "MAINTENANCE_DONE", waitForSession(t, service, id))
 		require.Equal(t, []string{"ncn-w001", "version=1.10", "volume=9007199254740993"}, got)
 	})
 }
 
-// The example in Python installs once, and its refusal is told.
+// The Python example installs its firmware only once, and its errors are reported.
 func TestProgram(t *testing.T) {
 	if _, err := exec.LookPath("python3"); err != nil {
 		t.Skip("python3 is not installed")
 	}
-	folder := t.TempDir()
-	p := maintenance.Program("testdata/firmware.py", folder)
+	dir := t.TempDir()
+	p := maintenance.Program("testdata/firmware.py", dir)
+
 	for _, want := range []lifecycle.Outcome{lifecycle.OutcomeDone, lifecycle.OutcomeUnchanged} {
 		status, err := runPluginSteps(t, p, map[string]any{"version": "1.2"})
 		require.NoError(t, err)
 		require.Equal(t, want, status.Steps[0].Outcome)
 	}
-	installed, err := os.ReadFile(filepath.Join(folder, "ncn-w001"))
+	installed, err := os.ReadFile(filepath.Join(dir, "ncn-w001"))
 	require.NoError(t, err)
 	require.Equal(t, "1.2", string(installed))
+
 	_, err = runPluginSteps(t, p, map[string]any{"version": "broken"})
 	require.ErrorContains(t, err, "the BMC refuses this firmware")
+
 	_, err = runPluginSteps(t, maintenance.Program("testdata/missing"), nil)
 	require.ErrorIs(t, err, lifecycle.Invalid)
 }
 
 func TestProgramThatIsDoneLeavesItsHostInService(t *testing.T) {
-	runInSynctest(t, fakes.Layout{Workers: 2}, func(ctx context.Context, t *testing.T, s *testCluster) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx := t.Context()
+		cluster := newTestCluster(t, fakes.Layout{Workers: 2})
 		done := newPlugin("flash", ncn.Drained, maintenance.Program("/bin/sh", "-c", `echo '{"done": true}'`))
-		site := siteWithPlugins(s.Cluster, done)
+		site := siteWithPlugins(cluster, done)
 		site.ControllerExec = nil // run real processes
+
 		require.NoError(t, newJobs(site).Run(ctx, newSession("default", site.Actions, "ncn-w001")))
-		require.Empty(t, s.Calls())
+
+		require.Empty(t, cluster.Calls())
 	})
 }
 
@@ -107,69 +116,84 @@ func TestProgramThatIsDoneLeavesItsHostInService(t *testing.T) {
 // may run the program again.
 func TestProgramOfAKilledProcess(t *testing.T) {
 	const variable = "LIFECYCLE_TEST_PROGRAM"
+	// The test binary runs itself as the controller that is killed.
 	if file := os.Getenv(variable); file != "" {
 		_, err := runPluginSteps(t, maintenance.Program(file), nil)
 		require.NoError(t, err)
 		return
 	}
-	folder := t.TempDir()
-	program, alive := filepath.Join(folder, "program"), filepath.Join(folder, "alive")
+
+	// The program's child keeps a named pipe open for as long as it is alive.
+	dir := t.TempDir()
+	program, alive := filepath.Join(dir, "program"), filepath.Join(dir, "alive")
 	require.NoError(t, syscall.Mkfifo(alive, 0o600))
 	require.NoError(t, os.WriteFile(program, []byte(`#!/bin/sh
 case $(cat) in *'"do":"check"'*) echo '{"done": false}'; exit;; esac
 (echo begun; sleep 600) >'`+alive+`'
 `), 0o700))
+
 	process := exec.Command(os.Args[0], "-test.run=^"+t.Name()+"$")
 	process.Env = append(os.Environ(), variable+"="+program)
 	require.NoError(t, process.Start())
-	open, err := os.Open(alive)
+	pipe, err := os.Open(alive)
 	require.NoError(t, err)
-	defer open.Close()
+	defer pipe.Close()
 	begun := make([]byte, len("begun\n"))
-	_, err = io.ReadFull(open, begun)
+	_, err = io.ReadFull(pipe, begun)
 	require.NoError(t, err)
+
 	require.NoError(t, process.Process.Kill())
 	require.Error(t, process.Wait())
-	require.NoError(t, open.SetReadDeadline(time.Now().Add(5*time.Minute)))
-	_, err = open.Read(begun)
+
+	require.NoError(t, pipe.SetReadDeadline(time.Now().Add(5*time.Minute)))
+	_, err = pipe.Read(begun)
 	require.ErrorIs(t, err, io.EOF, "the program's children still run")
 }
 
 // A download whose content is not the pinned one is not kept, and no action begins.
 func TestPinnedDownload(t *testing.T) {
-	runInSynctest(t, fakes.Layout{Workers: 1}, func(ctx context.Context, t *testing.T, s *testCluster) {
-		m := s.newSessionService(ctx, s.Journal())
-		m.Source, m.DownloadDir = echoSource{}, t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		ctx := t.Context()
+		cluster := newTestCluster(t, fakes.Layout{Workers: 1})
+		service := cluster.newSessionService(ctx, cluster.Journal())
+		service.Source = echoSource{}
+		service.DownloadDir = t.TempDir()
 		const url = "https://example.org/sw.tar.gz"
 		good := sha256.Sum256([]byte(url))
-		for pin, want := range map[string]string{
+		tests := map[string]string{
 			hex.EncodeToString(good[:]):                     "MAINTENANCE_DONE",
 			hex.EncodeToString(bytes.Repeat([]byte{1}, 32)): "MAINTENANCE_FAILED",
-		} {
-			session := mustParseSession(t, twoHosts)
+		}
+
+		for pin, want := range tests {
+			session := sessionForAllWorkers(t)
 			session.Download = []string{url + "#sha256=" + pin}
-			id, err := m.jobs().Submit(ctx, session)
+
+			id, err := service.jobs().Submit(ctx, session)
 			require.NoError(t, err)
-			require.Equal(t, want, waitForSession(t, m, id))
-			files, err := os.ReadDir(filepath.Join(m.DownloadDir, "maintenance-"+id))
+
+			require.Equal(t, want, waitForSession(t, service, id))
+			files, err := os.ReadDir(filepath.Join(service.DownloadDir, "maintenance-"+id))
 			require.NoError(t, err)
 			require.Equal(t, want == "MAINTENANCE_DONE", len(files) == 1)
-			require.Equal(t, want == "MAINTENANCE_DONE", len(s.clearFailures()) == 3)
+			require.Equal(t, want == "MAINTENANCE_DONE", len(cluster.takeCompleted()) == 3)
 		}
-		for _, bad := range []string{
+
+		invalidURLs := []string{
 			"sw.tar.gz", "https://example.org/", "https://me:secret@example.org/a", "https://example.org/a#sha256=12",
 			"file:///etc/shadow",
-		} {
-			session := mustParseSession(t, twoHosts)
+		}
+		for _, bad := range invalidURLs {
+			session := sessionForAllWorkers(t)
 			session.Download = []string{bad}
-			_, err := m.jobs().Submit(ctx, session)
+			_, err := service.jobs().Submit(ctx, session)
 			require.ErrorIs(t, err, lifecycle.Invalid, bad)
 			require.NotContains(t, err.Error(), "secret")
 		}
 	})
 }
 
-// pluginArchive is a source whose every file is a tar.gz with one executable file.
+// pluginArchive describes a tar.gz file with one executable.
 type pluginArchive struct{ name, program string }
 
 func (a pluginArchive) toTarGz(t *testing.T) []byte {
@@ -183,6 +207,7 @@ func (a pluginArchive) toTarGz(t *testing.T) []byte {
 	return out.Bytes()
 }
 
+// fixedSource returns the same content for every URL.
 type fixedSource []byte
 
 func (s fixedSource) Copy(_ context.Context, _ string, w io.Writer, _ int64) error {
@@ -190,74 +215,91 @@ func (s fixedSource) Copy(_ context.Context, _ string, w io.Writer, _ int64) err
 	return err
 }
 
-// A session brings its plug-in in a pinned archive, where the service allows that. Nothing else in
+// A session can supply its plug-in in a pinned archive, if the service allows that. Nothing else in
 // an archive is run.
 func TestPluginFromAnArchive(t *testing.T) {
 	const program = "#!/bin/sh\nread request\ncase $request in *'\"do\":\"check\"'*) echo '{\"done\": false}' ;; *) " +
 		"echo \"$request\" >>\"$0.ran\" ;; esac\n"
-	for name, tt := range map[string]struct {
+	tests := map[string]struct {
 		file          string
 		allow, pin    bool
 		refused, want string
 	}{
-		"brought":      {"plugins/flash", true, true, "", "MAINTENANCE_DONE"},
-		"not allowed":  {"plugins/flash", false, true, "no plug-in", ""},
-		"not pinned":   {"plugins/flash", true, false, "no plug-in", ""},
-		"another name": {"plugins/other", true, true, "", "MAINTENANCE_FAILED"},
-		"path climbs":  {"../../../flash", true, true, "", "MAINTENANCE_DONE"},
-	} {
+		"supplied":       {file: "plugins/flash", allow: true, pin: true, want: "MAINTENANCE_DONE"},
+		"not allowed":    {file: "plugins/flash", pin: true, refused: "no plug-in", want: ""},
+		"not pinned":     {file: "plugins/flash", allow: true, refused: "no plug-in", want: ""},
+		"another name":   {file: "plugins/other", allow: true, pin: true, want: "MAINTENANCE_FAILED"},
+		"path traversal": {file: "../../../flash", allow: true, pin: true, want: "MAINTENANCE_DONE"},
+	}
+
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			runInSynctest(t, fakes.Layout{Workers: 1}, func(ctx context.Context, t *testing.T, s *testCluster) {
+			synctest.Test(t, func(t *testing.T) {
+				ctx := t.Context()
+				cluster := newTestCluster(t, fakes.Layout{Workers: 1})
 				content := pluginArchive{tt.file, program}.toTarGz(t)
-				m := s.newSessionService(ctx, s.Journal())
-				m.Source, m.DownloadDir, m.ArchivePlugins = fixedSource(content), t.TempDir(), tt.allow
-				m.Site.ControllerExec = nil // run real processes
-				session := mustParseSession(t, twoHosts)
+				service := cluster.newSessionService(ctx, cluster.Journal())
+				service.Source = fixedSource(content)
+				service.DownloadDir = t.TempDir()
+				service.ArchivePlugins = tt.allow
+				service.Site.ControllerExec = nil // run real processes
+				session := sessionForAllWorkers(t)
 				session.Hosts = []string{"ncn-w001"}
 				session.Actions = []maintenance.Action{{Plugin: "flash", Type: maintenance.ActionHost}}
 				session.Download = []string{"https://example.org/tools.tar.gz"}
 				if tt.pin {
 					session.Download[0] += fmt.Sprintf("#sha256=%x", sha256.Sum256(content))
 				}
-				id, err := m.jobs().Submit(ctx, session)
+
+				id, err := service.jobs().Submit(ctx, session)
+
 				if tt.refused != "" {
 					require.ErrorContains(t, err, tt.refused)
 					return
 				}
 				require.NoError(t, err)
-				require.Equal(t, tt.want, waitForSession(t, m, id))
-				ran, _ := os.ReadFile(filepath.Join(m.DownloadDir, "maintenance-"+id, ".plugins", "flash.ran"))
-				require.Equal(t, tt.want == "MAINTENANCE_DONE",
-					bytes.Count(ran, []byte("\n")) == 1 && bytes.Contains(ran, []byte(`"host":"ncn-w001"`)), "%s", ran)
-				s.assertNoHostCordoned(t)
+				require.Equal(t, tt.want, waitForSession(t, service, id))
+				ran, _ := os.ReadFile(filepath.Join(service.DownloadDir, "maintenance-"+id, ".plugins", "flash.ran"))
+				ranOnce := bytes.Count(ran, []byte("\n")) == 1 && bytes.Contains(ran, []byte(`"host":"ncn-w001"`))
+				require.Equal(t, tt.want == "MAINTENANCE_DONE", ranOnce, "%s", ran)
+				cluster.requireNoHostCordoned(t)
 			})
 		})
 	}
 }
 
-// A plug-in may be called like a step of the run that it is part of.
+// A plug-in may have the same name as a built-in step.
 func TestPluginNamedLikeAStep(t *testing.T) {
 	const program = "#!/bin/sh\nread request\ncase $request in *'\"do\":\"check\"'*) echo '{\"done\": false}' ;; esac\n"
 	for _, name := range []string{"drain", "verify", "uncordon", "download", "wipe", "final-disarm"} {
-		runInSynctest(t, fakes.Layout{Workers: 2}, func(ctx context.Context, t *testing.T, s *testCluster) {
-			content := pluginArchive{"plugins/" + name, program}.toTarGz(t)
-			m := s.newSessionService(ctx, s.Journal())
-			m.Workflows = map[string]ncn.Spec{"rebuild": {Op: ncn.OpRebuild, Role: ncn.Worker}}
-			m.Source, m.DownloadDir, m.ArchivePlugins = fixedSource(content), t.TempDir(), true
-			m.Site.ControllerExec = nil // run real processes
-			for _, workflow := range []string{"default", "rebuild"} {
-				session := mustParseSession(t, twoHosts)
-				session.Workflow, session.Hosts = workflow, []string{"ncn-w001"}
-				session.Actions = []maintenance.Action{
-					{Plugin: name, Type: maintenance.ActionPre}, {Plugin: name, Type: maintenance.ActionHost},
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				ctx := t.Context()
+				cluster := newTestCluster(t, fakes.Layout{Workers: 2})
+				content := pluginArchive{"plugins/" + name, program}.toTarGz(t)
+				service := cluster.newSessionService(ctx, cluster.Journal())
+				service.Workflows = map[string]ncn.Spec{"rebuild": {Op: ncn.OpRebuild, Role: ncn.Worker}}
+				service.Source = fixedSource(content)
+				service.DownloadDir = t.TempDir()
+				service.ArchivePlugins = true
+				service.Site.ControllerExec = nil // run real processes
+
+				for _, workflow := range []string{"default", "rebuild"} {
+					session := sessionForAllWorkers(t)
+					session.Workflow = workflow
+					session.Hosts = []string{"ncn-w001"}
+					session.Actions = []maintenance.Action{
+						{Plugin: name, Type: maintenance.ActionPre}, {Plugin: name, Type: maintenance.ActionHost},
+					}
+					session.Download = []string{
+						fmt.Sprintf("https://example.org/tools.tar.gz#sha256=%x", sha256.Sum256(content)),
+					}
+
+					id, err := service.jobs().Submit(ctx, session)
+					require.NoError(t, err)
+					require.Equal(t, "MAINTENANCE_DONE", waitForSession(t, service, id), "%s in %s", name, workflow)
 				}
-				session.Download = []string{
-					fmt.Sprintf("https://example.org/tools.tar.gz#sha256=%x", sha256.Sum256(content)),
-				}
-				id, err := m.jobs().Submit(ctx, session)
-				require.NoError(t, err)
-				require.Equal(t, "MAINTENANCE_DONE", waitForSession(t, m, id), "%s in %s", name, workflow)
-			}
+			})
 		})
 	}
 }
@@ -271,7 +313,9 @@ func TestProgramThatIsBusy(t *testing.T) {
 		_, err = io.WriteString(f, "#!/bin/sh\necho '{\"done\": true}'\n")
 		require.NoError(t, err)
 		time.AfterFunc(time.Second, func() { _ = f.Close() })
+
 		_, err = runPluginSteps(t, maintenance.Program(file), nil)
+
 		require.NoError(t, err)
 	})
 }

@@ -3,6 +3,7 @@ package maintenance_test
 import (
 	"context"
 	"testing"
+	"testing/synctest"
 
 	"github.com/stretchr/testify/require"
 
@@ -13,9 +14,10 @@ import (
 )
 
 func TestContinuedSessionRepeatsNoActionAndNoRebuild(t *testing.T) {
-	onNineNodes(t, func(t *testing.T, w *fakes.Cluster) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := newTestCluster(t, nineNodes())
 		var ran []string
-		note := func(name string, phase ncn.Phase, err *error) ncn.Action {
+		recording := func(name string, phase ncn.Phase, err *error) ncn.Action {
 			return newPlugin(name, phase, ncn.Func(func(context.Context, ncn.Task) error {
 				ran = append(ran, name)
 				return *err
@@ -23,27 +25,31 @@ func TestContinuedSessionRepeatsNoActionAndNoRebuild(t *testing.T) {
 		}
 		var never error
 		broken := lifecycle.Precondition.Errorf("broken")
-		site := w.Site()
-		site.Actions = []ncn.Action{note("firmware", ncn.Drained, &never), note("tune", ncn.Booted, &broken)}
-		m := newSession("rebuild", site.Actions, "ncn-w001")
+		site := cluster.Site()
+		site.Actions = []ncn.Action{recording("firmware", ncn.Drained, &never), recording("tune", ncn.Booted, &broken)}
+		session := newSession("rebuild", site.Actions, "ncn-w001")
 		jobs := newJobs(site)
-		again := func() error {
+		continueSession := func() error {
 			require.NoError(t, jobs.Continue(t.Context(), "s"))
 			return jobs.Execute(t.Context(), "s")
 		}
-		w.OnCall(func(c fakes.Call) error {
+
+		// The first attempt fails after the wipe, and the second in the Booted action.
+		cluster.OnCall(func(c fakes.Call) error {
 			if c.By.Step == "power-off" {
 				return lifecycle.Denied.Errorf("refused")
 			}
 			return nil
 		}, nil)
-		require.Error(t, jobs.Run(t.Context(), m, job.WithID("s")))
-		w.OnCall(nil, nil)
-		require.ErrorContains(t, again(), "broken")
+		require.Error(t, jobs.Run(t.Context(), session, job.WithID("s")))
+		cluster.OnCall(nil, nil)
+		require.ErrorContains(t, continueSession(), "broken")
+
 		broken = nil
-		require.NoError(t, again())
+		require.NoError(t, continueSession())
+
 		require.Equal(t, []string{"firmware", "tune", "tune"}, ran)
-		require.Equal(t, 2, w.Machine("ncn-w001").Generation())
+		require.Equal(t, 2, cluster.Machine("ncn-w001").Generation())
 	})
 }
 
@@ -52,26 +58,30 @@ func TestContinuedSessionRepeatsNoActionAndNoRebuild(t *testing.T) {
 func TestContinueIsTheSameForEveryKindOfJob(t *testing.T) {
 	const host = "ncn-w001"
 	for _, failsAt := range []string{"power-on", "restore", "check-validate", "settle-validate"} {
-		for kind, request := range map[string]job.Spec{
+		tests := map[string]job.Spec{
 			"spec":    ncn.Spec{Op: ncn.OpRebuild, Role: ncn.Worker, Hosts: []string{host}},
 			"session": newSession("rebuild", nil, host),
-		} {
+		}
+
+		for kind, request := range tests {
 			t.Run(failsAt+"/"+kind, func(t *testing.T) {
-				onNineNodes(t, func(t *testing.T, w *fakes.Cluster) {
-					jobs := newJobs(w.Site())
-					w.OnCall(func(c fakes.Call) error {
+				synctest.Test(t, func(t *testing.T) {
+					cluster := newTestCluster(t, nineNodes())
+					jobs := newJobs(cluster.Site())
+					cluster.OnCall(func(c fakes.Call) error {
 						if c.By.Step == failsAt {
 							return lifecycle.Denied.Errorf("refused")
 						}
 						return nil
 					}, nil)
 					require.Error(t, jobs.Run(t.Context(), request, job.WithID("j")))
-					w.OnCall(nil, nil)
+					cluster.OnCall(nil, nil)
 
 					require.NoError(t, jobs.Continue(t.Context(), "j"))
 					require.NoError(t, jobs.Execute(t.Context(), "j"))
-					require.Equal(t, 2, w.Machine(host).Generation())
-					newTestCluster(w).assertNoHostCordoned(t)
+
+					require.Equal(t, 2, cluster.Machine(host).Generation())
+					cluster.requireNoHostCordoned(t)
 				})
 			})
 		}
@@ -79,15 +89,18 @@ func TestContinueIsTheSameForEveryKindOfJob(t *testing.T) {
 }
 
 func TestSessionLeavesTheLocalNodeToAnotherOwner(t *testing.T) {
-	onNineNodes(t, func(t *testing.T, w *fakes.Cluster) {
-		site := w.Site()
+	synctest.Test(t, func(t *testing.T) {
+		cluster := newTestCluster(t, nineNodes())
+		site := cluster.Site()
 		site.LocalNode = "ncn-w001"
 		var done []string
 		site.Actions = []ncn.Action{pluginFromFunc("note", func(_ context.Context, host string) error {
 			done = append(done, host)
 			return nil
 		})}
-		_, err := runSession(t, w, site, "default", "ncn-w001", "ncn-w002")
+
+		_, err := runSession(t, cluster, site, "default", "ncn-w001", "ncn-w002")
+
 		require.ErrorAs(t, err, new(*ncn.SelfTargetError))
 		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err))
 		require.Equal(t, []string{"ncn-w002"}, done)

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -24,16 +25,20 @@ import (
 
 // A controller with its own directory takes a session over, while the first host is drained.
 func TestDownloadsAfterATakeover(t *testing.T) {
-	for name, tt := range map[string]struct {
+	tests := map[string]struct {
 		later string // the content of the URL at the takeover
 		state lifecycle.State
 		read  []string
 	}{
-		"the same content": {"7.2", lifecycle.StateDone, []string{"7.2", "7.2", "7.2"}},
-		"other content":    {"7.3", lifecycle.StateFailed, nil},
-	} {
+		"the same content": {later: "7.2", state: lifecycle.StateDone, read: []string{"7.2", "7.2", "7.2"}},
+		"other content":    {later: "7.3", state: lifecycle.StateFailed},
+	}
+
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			runInSynctest(t, fakes.Layout{Workers: 3}, func(ctx context.Context, t *testing.T, s *testCluster) {
+			synctest.Test(t, func(t *testing.T) {
+				ctx := t.Context()
+				cluster := newTestCluster(t, fakes.Layout{Workers: 3})
 				var read []string
 				flash := newPlugin("flash", ncn.Drained, ncn.Func(func(_ context.Context, task ncn.Task) error {
 					content, err := os.ReadFile(filepath.Join(task.Dir, "firmware"))
@@ -41,18 +46,20 @@ func TestDownloadsAfterATakeover(t *testing.T) {
 					return err
 				}))
 				newController := func(content string) *job.Service {
-					return job.New(s.Journal(), maintenance.Kind(maintenance.Config{
-						Site: siteWithPlugins(s.Cluster, flash), Source: fixedSource(content), DownloadDir: t.TempDir(),
+					return job.New(cluster.Journal(), maintenance.Kind(maintenance.Config{
+						Site: siteWithPlugins(cluster, flash), Source: fixedSource(content), DownloadDir: t.TempDir(),
 					}))
 				}
-				session := mustParseSession(t, twoHosts)
+				session := sessionForAllWorkers(t)
 				session.Actions = []maintenance.Action{{Plugin: "flash", Type: maintenance.ActionHost}}
 				session.Download = []string{"https://example.org/firmware"}
+
 				first := newController("7.2")
 				preview, err := first.Preview(ctx, session)
 				require.NoError(t, errors.Join(err, preview.Err()))
 				id, err := first.Submit(ctx, session)
 				require.NoError(t, err)
+
 				alive, die := context.WithCancel(ctx)
 				defer die()
 				err = first.With(lifecycle.WithObserver(func(e lifecycle.Event) {
@@ -63,6 +70,7 @@ func TestDownloadsAfterATakeover(t *testing.T) {
 				require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err))
 
 				err = newController(tt.later).Execute(ctx, id)
+
 				require.Equal(t, tt.state, lifecycle.StateOf(err), "%v", err)
 				require.Equal(t, tt.read, read)
 			})
@@ -94,16 +102,20 @@ func TestProgramEndsWithTheLease(t *testing.T) {
 				case $(cat) in *'"do":"check"'*) echo '{"done": false}'; exit;; esac
 				sleep 300 >"$0"`, alive), nil)
 			controller := journal.NewMemory().Process("first")
-			j, ended := &cutOffJournal{Journal: controller}, make(chan error, 1)
+			j := &cutOffJournal{Journal: controller}
+			ended := make(chan error, 1)
 			go func() { ended <- engine.Run(t.Context(), plan, engine.WithJournal(j)) }()
 			pipe, err := os.Open(alive) // waits for the program
 			require.NoError(t, err)
 			defer pipe.Close()
+
 			if name == "expired" {
 				controller.ExpireLeases()
 			} else {
 				j.isCutOff.Store(true)
 			}
+
+			// The pipe closes when the program ends.
 			require.NoError(t, pipe.SetReadDeadline(time.Now().Add(2*time.Minute)))
 			_, err = io.ReadAll(pipe)
 			require.NoError(t, err, "the program still runs")
