@@ -24,12 +24,14 @@ const programsDir = ".plugins"
 const maxProgramBytes = 256 << 20 // per program
 
 // allowsArchivePlugin reports whether the session may supply the named plug-in in a pinned archive.
-func (c Config) allowsArchivePlugin(m Session, plugin string) bool {
-	return c.ArchivePlugins && lifecycle.CheckName(plugin) == nil &&
-		slices.ContainsFunc(m.Download, func(text string) bool {
-			d, err := parseDownload(text)
-			return err == nil && d.isPinnedArchive()
-		})
+func (c Config) allowsArchivePlugin(session Session, plugin string) bool {
+	if !c.ArchivePlugins || lifecycle.CheckName(plugin) != nil {
+		return false
+	}
+	return slices.ContainsFunc(session.Download, func(text string) bool {
+		d, err := parseDownload(text)
+		return err == nil && d.isPinnedArchive()
+	})
 }
 
 func (d download) isPinnedArchive() bool {
@@ -47,9 +49,10 @@ func (r sessionRun) archiveActions() (actions []ncn.Action) {
 		if _, known := r.findAction(a.Plugin); known || !r.allowsArchivePlugin(r.Session, a.Plugin) {
 			continue
 		}
+		file := filepath.Join(r.sessionDir(r.ID), programsDir, a.Plugin)
 		actions = append(actions, ncn.Action{
 			Name: a.nameInArchive(), Phase: phaseOfType(a.Type), Applies: ncn.OnRequest,
-			Do: program{command: []string{filepath.Join(r.sessionDir(r.ID), programsDir, a.Plugin)}, plugin: a.Plugin},
+			Do: program{command: []string{file}, plugin: a.Plugin},
 		})
 	}
 	return actions
@@ -91,33 +94,38 @@ func (r sessionRun) extractPluginFromArchives(name string) error {
 	return lifecycle.NotFound.Errorf("no archive with a pinned SHA-256 has an executable file of that name")
 }
 
-// extractExecutable finds the named executable anywhere in the archive and writes it atomically to
-// the directory into.
-func extractExecutable(archive, name, into string) error {
+// extractExecutable finds the named executable anywhere in the archive, and writes it atomically to
+// dir. It returns [fs.ErrNotExist] if the archive has no such executable.
+func extractExecutable(archive, name, dir string) error {
 	f, err := os.Open(archive)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
-	text, err := gzip.NewReader(f)
+	unzipped, err := gzip.NewReader(f)
 	if err != nil {
 		return err
 	}
-	for r := tar.NewReader(text); ; {
-		h, err := r.Next()
+
+	entries := tar.NewReader(unzipped)
+	for {
+		header, err := entries.Next()
 		if errors.Is(err, io.EOF) {
 			return fs.ErrNotExist
 		}
 		if err != nil {
 			return err
 		}
-		if h.Typeflag != tar.TypeReg || h.Mode&0o111 == 0 || path.Base(h.Name) != name {
+
+		isExecutable := header.Typeflag == tar.TypeReg && header.Mode&0o111 != 0
+		if !isExecutable || path.Base(header.Name) != name {
 			continue
 		}
-		if h.Size > maxProgramBytes {
-			return lifecycle.Invalid.Errorf("%s has %d bytes: the plug-in limit is %d", name, h.Size, maxProgramBytes)
+		if header.Size > maxProgramBytes {
+			return lifecycle.Invalid.Errorf("%s has %d bytes: the plug-in limit is %d",
+				name, header.Size, maxProgramBytes)
 		}
-		return writeExecutableAtomically(r, filepath.Join(into, name))
+		return writeExecutableAtomically(entries, filepath.Join(dir, name))
 	}
 }
 
@@ -125,12 +133,14 @@ func writeExecutableAtomically(from io.Reader, file string) error {
 	if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
 		return err
 	}
+
 	f, err := renameio.NewPendingFile(file, renameio.WithTempDir(filepath.Dir(file)),
 		renameio.WithStaticPermissions(0o700))
 	if err != nil {
 		return err
 	}
 	defer func() { _ = f.Cleanup() }()
+
 	if _, err := io.Copy(f, from); err != nil {
 		return err
 	}

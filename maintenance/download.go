@@ -36,6 +36,7 @@ type Source interface {
 // Limits on a session's downloads.
 const (
 	maxDownloadBytes = 16 << 30 // per file
+	maxFileNameBytes = 200
 	downloadTimeout  = 2 * time.Hour
 )
 
@@ -46,6 +47,7 @@ type download struct {
 	sha256 string // empty: not pinned
 }
 
+// parseDownload parses a URL with an optional "#sha256=" pin.
 func parseDownload(text string) (d download, err error) {
 	invalid := func(reason string) (download, error) { // never quote the URL: it may contain a password
 		return download{}, lifecycle.Invalid.Errorf("a download %s", reason)
@@ -65,7 +67,7 @@ func parseDownload(text string) (d download, err error) {
 	}
 
 	d.name = path.Base("/" + u.Path)
-	if d.name == "/" || strings.HasPrefix(d.name, ".") || strings.ContainsAny(d.name, "\x00\\") || len(d.name) > 200 {
+	if !isSafeFileName(d.name) {
 		return invalid("has no file name at the end of its path")
 	}
 	if u.Fragment != "" {
@@ -83,12 +85,19 @@ func parseDownload(text string) (d download, err error) {
 	return d, nil
 }
 
+// isSafeFileName reports whether the last element of a URL's path can name a downloaded file.
+func isSafeFileName(name string) bool {
+	return name != "/" && !strings.HasPrefix(name, ".") && !strings.ContainsAny(name, "\x00\\") &&
+		len(name) <= maxFileNameBytes
+}
+
 func (c Config) validateDownloadURLs(list []string) error {
 	canDownload := c.Source != nil && c.DownloadDir != ""
 	if len(list) > 0 && !canDownload {
 		return lifecycle.Invalid.Errorf(
 			"this program does not support downloads; configure a directory and a source for them")
 	}
+
 	seen := map[string]bool{}
 	for _, text := range list {
 		d, err := parseDownload(text)
@@ -143,18 +152,25 @@ func (r sessionRun) fetchAllDownloads(ctx context.Context, wantSum func(download
 	var sums []string
 	for _, text := range r.Session.Download {
 		d, err := parseDownload(text)
-		if err == nil {
-			d.sha256, err = wantSum(d)
-		}
-		if err == nil {
-			d.sha256, err = r.fetchDownload(ctx, d)
-		}
 		if err != nil {
-			return "", lifecycle.KindOf(err).Errorf("%s: %w", d.name, err)
+			return "", d.wrapError(err)
 		}
-		sums = append(sums, d.checksumEntryPrefix()+d.sha256)
+		d.sha256, err = wantSum(d)
+		if err != nil {
+			return "", d.wrapError(err)
+		}
+
+		sum, err := r.fetchDownload(ctx, d)
+		if err != nil {
+			return "", d.wrapError(err)
+		}
+		sums = append(sums, d.checksumEntryPrefix()+sum)
 	}
 	return strings.Join(sums, " "), r.unpackPlugins()
+}
+
+func (d download) wrapError(err error) error {
+	return lifecycle.KindOf(err).Errorf("%s: %w", d.name, err)
 }
 
 func (d download) checksumEntryPrefix() string { return url.PathEscape(d.name) + "#sha256=" }
@@ -173,10 +189,13 @@ func (r sessionRun) wrapStepToFetchDownloads(s lifecycle.Step) lifecycle.Step {
 			return f(ctx)
 		}
 	}
+
 	if s.Precondition == nil { // fetch before the intent is recorded
 		s.Precondition = func(context.Context) error { return nil }
 	}
-	s.Timeout, s.Precondition, s.Do = timeout+downloadTimeout, wrap(s.Precondition), wrap(s.Do)
+	s.Timeout = timeout + downloadTimeout
+	s.Precondition = wrap(s.Precondition)
+	s.Do = wrap(s.Do)
 	if check := s.Done; check != nil {
 		s.Done = func(ctx context.Context) (done bool, err error) {
 			err = wrap(func(ctx context.Context) (err error) {
@@ -201,25 +220,29 @@ func (r sessionRun) fetchMissingDownloads(ctx context.Context) error {
 	if r.local.isComplete || lifecycle.InDryRun(ctx) {
 		return nil
 	}
+
 	recorded, err := r.readRecordedChecksums(ctx)
 	if err != nil {
 		return err
 	}
-	_, err = r.fetchAllDownloads(ctx, func(d download) (string, error) {
-		for _, entry := range recorded {
-			if sum, ok := strings.CutPrefix(entry, d.checksumEntryPrefix()); ok {
-				return sum, nil
-			}
-		}
-		if d.sha256 == "" {
-			return "", lifecycle.Precondition.Errorf(
-				"cannot verify the download, because the journal has no checksum for it; " +
-					"append #sha256=CHECKSUM to its URL")
-		}
-		return d.sha256, nil
-	})
+	_, err = r.fetchAllDownloads(ctx, func(d download) (string, error) { return d.expectedChecksum(recorded) })
 	r.local.isComplete = err == nil
 	return err
+}
+
+// expectedChecksum returns the checksum that the download step recorded, or else the URL's pin.
+func (d download) expectedChecksum(recorded []string) (string, error) {
+	for _, entry := range recorded {
+		if sum, ok := strings.CutPrefix(entry, d.checksumEntryPrefix()); ok {
+			return sum, nil
+		}
+	}
+	if d.sha256 == "" {
+		return "", lifecycle.Precondition.Errorf(
+			"cannot verify the download, because the journal has no checksum for it; " +
+				"append #sha256=CHECKSUM to its URL")
+	}
+	return d.sha256, nil
 }
 
 // readRecordedChecksums returns the checksums that the session's download step recorded.
@@ -234,6 +257,8 @@ func (r sessionRun) readRecordedChecksums(ctx context.Context) ([]string, error)
 	if err != nil {
 		return nil, err
 	}
+
+	// The before-job phase, which has the download step, is listed as the job's first host.
 	first := session.Hosts[0]
 	for _, id := range append(slices.Clone(first.EarlierRuns), first.Run) {
 		if id == "" {
@@ -259,6 +284,8 @@ func (r sessionRun) fetchDownload(ctx context.Context, d download) (string, erro
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return "", err
 	}
+
+	// Keep an existing file, unless it differs from the pin.
 	if got, err := hashFile(filepath.Join(dir, d.name)); err == nil && got == cmp.Or(d.sha256, got) {
 		return got, nil
 	}
@@ -288,6 +315,7 @@ func hashFile(path string) (string, error) {
 		return "", err
 	}
 	defer f.Close()
+
 	sum := sha256.New()
 	if _, err := io.Copy(sum, f); err != nil {
 		return "", err
@@ -304,16 +332,18 @@ func (c Config) removeOrphanedDownloads(ctx context.Context, jobs *job.Service) 
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
+
 	for _, e := range entries {
 		match := sessionDirPattern.FindStringSubmatch(e.Name())
 		if match == nil {
 			continue
 		}
-		if _, gone := jobs.Get(ctx, match[1]); errors.Is(gone, lifecycle.NotFound) {
+		if _, getErr := jobs.Get(ctx, match[1]); errors.Is(getErr, lifecycle.NotFound) {
 			err = errors.Join(err, os.RemoveAll(c.sessionDir(match[1])))
 		}
 	}
 	return err
 }
 
+// sessionDirPattern matches the name of a session's directory, and captures the session's UUID.
 var sessionDirPattern = regexp.MustCompile(`^` + sessionDirPrefix + `([0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12})$`)

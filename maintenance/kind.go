@@ -1,7 +1,6 @@
 package maintenance
 
 import (
-	"cmp"
 	"context"
 	"slices"
 
@@ -58,32 +57,38 @@ func Kind(c Config) job.Kind {
 	return job.Define(job.Definition[Session, sessionFacts]{
 		Resolve: c.resolveSession,
 		Preview: c.previewSession,
-		Rollout: func(id string, m Session, f sessionFacts) (*rollout.Rollout, error) {
-			return ncn.Definition(c.siteForSession(id, m)).Rollout(id, f.Spec, f.Facts)
+		Rollout: func(id string, session Session, facts sessionFacts) (*rollout.Rollout, error) {
+			return ncn.Definition(c.siteForSession(id, session)).Rollout(id, facts.Spec, facts.Facts)
 		},
-		CheckCanExecute: func(m Session, f sessionFacts) error {
+		CheckCanExecute: func(session Session, facts sessionFacts) error {
 			if c.Site == nil {
 				return errNoSite()
 			}
-			return ncn.Definition(c.siteForSession("", m)).CheckCanExecute(f.Spec, f.Facts)
+			return ncn.Definition(c.siteForSession("", session)).CheckCanExecute(facts.Spec, facts.Facts)
 		},
-		Advise: c.advise,
-		Image:  func(m Session) string { return nodes.Image(c.Workflows[m.Workflow]) },
-		Update: c.updateSession, CleanUp: c.removeOrphanedDownloads, NewID: randid.UUID,
-		Journal: nodes.Journal, Options: nodes.Options,
-		Erases:        func(m Session) bool { return nodes.Erases(c.Workflows[m.Workflow]) },
-		HarmlessPlans: nodes.HarmlessPlans, IsTooLateToJoin: nodes.IsTooLateToJoin,
+		Advise:  c.advise,
+		Update:  c.updateSession,
+		CleanUp: c.removeOrphanedDownloads,
+		NewID:   randid.UUID,
+
+		Image:           func(session Session) string { return nodes.Image(c.Workflows[session.Workflow]) },
+		Erases:          func(session Session) bool { return nodes.Erases(c.Workflows[session.Workflow]) },
+		Journal:         nodes.Journal,
+		Options:         nodes.Options,
+		HarmlessPlans:   nodes.HarmlessPlans,
+		IsTooLateToJoin: nodes.IsTooLateToJoin,
 	})
 }
 
 // advise returns the advice for a session. It omits suggested jobs that would run a plug-in without
 // the session's metadata and downloads.
-func (c Config) advise(ctx context.Context, s job.Status, m Session, f sessionFacts) []job.Advice {
+func (c Config) advise(ctx context.Context, s job.Status, session Session, facts sessionFacts) []job.Advice {
 	if c.Site == nil {
 		return s.Advice
 	}
-	all := ncn.Definition(c.siteForSession(s.ID, m)).Advise(ctx, s, f.Spec, f.Facts)
-	if len(m.Metadata)+len(m.Download) == 0 {
+
+	all := ncn.Definition(c.siteForSession(s.ID, session)).Advise(ctx, s, facts.Spec, facts.Facts)
+	if len(session.Metadata)+len(session.Download) == 0 {
 		return all
 	}
 	return slices.DeleteFunc(all, func(a job.Advice) bool {
@@ -110,12 +115,13 @@ func (c Config) updateSession(
 }
 
 func checkSessionUpdateAllowed(old job.Status, session Session) error {
-	was, err := job.SpecOf[Session](old)
+	previous, err := job.SpecOf[Session](old)
 	if err != nil {
 		return err
 	}
+
 	hasBegun := slices.ContainsFunc(old.Hosts, func(h job.HostStatus) bool { return h.Attempts > 0 })
-	if hasBegun && !hasSameSteps(was, session) {
+	if hasBegun && !hasSameSteps(previous, session) {
 		return lifecycle.Precondition.Errorf(
 			"session %s has started, so its workflow, downloads and actions are fixed; "+
 				"change only hosts and metadata, or create another session", old.ID)
@@ -134,86 +140,29 @@ func hasSameSteps(a, b Session) bool {
 	return a.Workflow == b.Workflow && slices.Equal(a.Download, b.Download)
 }
 
-// The states of a session, as OpenStack Fenix names them.
-const (
-	StateWaiting  = "MAINTENANCE"          // before the first host
-	StateStarted  = "START_MAINTENANCE"    // hosts are being maintained
-	StateComplete = "MAINTENANCE_COMPLETE" // the post actions are running
-	StateDone     = "MAINTENANCE_DONE"
-	StateFailed   = "MAINTENANCE_FAILED" // also for a canceled session, or one with deferred hosts
-)
-
-// StateOf returns the Fenix state of a session's job.
-func StateOf(s job.Status) string {
-	var hasBegunHost, hasBegunPost bool
-	for _, h := range s.Hosts {
-		if h.Attempts <= 0 {
-			continue
-		}
-		hasBegunHost = hasBegunHost || !rollout.IsJobPhase(h.Name)
-		hasBegunPost = hasBegunPost || h.Name == rollout.AfterJob
+func (c Config) resolveSession(ctx context.Context, session *Session) (sessionFacts, error) {
+	facts, err := c.translateSession(ctx, session)
+	if err != nil {
+		return facts, err
 	}
 
-	switch {
-	case s.State == lifecycle.StateDone:
-		return StateDone
-	case s.State != lifecycle.StateOpen:
-		return StateFailed
-	case hasBegunPost:
-		return StateComplete
-	case hasBegunHost:
-		return StateStarted
-	}
-	return StateWaiting
-}
-
-func (c Config) resolveSession(ctx context.Context, m *Session) (sessionFacts, error) {
-	f, err := c.translateSession(ctx, m)
-	if err == nil {
-		f.Facts, err = ncn.Definition(c.siteForSession("", *m)).Resolve(ctx, &f.Spec)
-	}
-	return f, err
+	facts.Facts, err = ncn.Definition(c.siteForSession("", *session)).Resolve(ctx, &facts.Spec)
+	return facts, err
 }
 
 func (c Config) previewSession(
-	ctx context.Context, m *Session, report job.ReportPlan,
-) (f sessionFacts, p job.Prediction, err error) {
-	if f, err = c.translateSession(ctx, m); err != nil {
-		return f, p, err
+	ctx context.Context, session *Session, report job.ReportPlan,
+) (facts sessionFacts, prediction job.Prediction, err error) {
+	facts, err = c.translateSession(ctx, session)
+	if err != nil {
+		return facts, prediction, err
 	}
-	site := c.siteForSession(randid.UUID(), *m) // the steps must not see other sessions' downloads
-	f.Facts, p, err = ncn.Definition(site).Preview(ctx, &f.Spec, report)
-	p.Spec = *m
-	if details, ok := p.Details.(*ncn.PreviewDetails); ok {
+
+	site := c.siteForSession(randid.UUID(), *session) // the steps must not see other sessions' downloads
+	facts.Facts, prediction, err = ncn.Definition(site).Preview(ctx, &facts.Spec, report)
+	prediction.Spec = *session
+	if details, ok := prediction.Details.(*ncn.PreviewDetails); ok {
 		details.Advice = nil // the suggested jobs would not have the session's metadata and downloads
 	}
-	return f, p, err
-}
-
-// translateSession validates a session, replaces its hosts with their inventory names, and
-// translates it to an ncn.Spec.
-func (c Config) translateSession(ctx context.Context, m *Session) (f sessionFacts, err error) {
-	if c.Site == nil || c.Site.Inventory == nil {
-		return f, errNoSite()
-	}
-	if err := cmp.Or(c.Site.Check(), c.checkSession(*m)); err != nil {
-		return f, err
-	}
-
-	nodes, err := c.resolveNodesOrAllWorkers(ctx, m.Hosts)
-	if err != nil {
-		return f, err
-	}
-	m.Hosts = nil
-	role := c.Workflows[m.Workflow].Role
-	for _, n := range nodes {
-		if role != "" && role != ncn.AnyRole && role != n.Role {
-			return f, lifecycle.Invalid.Errorf(
-				"%s is a %s, but the workflow %s is for the role %s; remove the node from the session",
-				n.Name, n.Role, m.Workflow, role)
-		}
-		m.Hosts = append(m.Hosts, n.Name)
-	}
-	f.Spec = c.toSpec(*m, nodes)
-	return f, nil
+	return facts, prediction, err
 }

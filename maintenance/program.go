@@ -69,8 +69,10 @@ func (p program) isDone(ctx context.Context, t ncn.Task) (bool, error) {
 	if err != nil {
 		return false, err
 	}
+
 	var response struct{ Done *bool }
-	if err := json.Unmarshal(out, &response); err != nil || response.Done == nil {
+	isValid := json.Unmarshal(out, &response) == nil && response.Done != nil
+	if !isValid {
 		return false, lifecycle.Internal.Errorf(
 			`the check of %s printed %q: it must print {"done": true} or {"done": false}`,
 			p.command[0], process.Tail(out))
@@ -89,14 +91,20 @@ type programInput struct {
 	Dir      string         `json:"directory,omitempty"`
 }
 
+// invoke runs the program with the request "run" or "check", and returns its standard output.
 func (p program) invoke(ctx context.Context, t ncn.Task, do string) ([]byte, error) {
 	action := Action{Plugin: t.Name, Type: typeOfPhase(t.Phase), Metadata: t.Params}
 	if p.plugin != "" {
 		action.Plugin = p.plugin
 	}
 	input, err := json.Marshal(programInput{
-		Do: do, Key: strings.Join([]string{t.Job, action.Type, t.Node.Name, action.Plugin}, "/"), Session: t.Job,
-		Host: t.Node.Name, Action: action, Metadata: t.Metadata, Dir: t.Dir,
+		Do:       do,
+		Key:      strings.Join([]string{t.Job, action.Type, t.Node.Name, action.Plugin}, "/"),
+		Session:  t.Job,
+		Host:     t.Node.Name,
+		Action:   action,
+		Metadata: t.Metadata,
+		Dir:      t.Dir,
 	})
 	if err != nil {
 		return nil, lifecycle.Invalid.Errorf("the metadata cannot be written as JSON: %w", err)
@@ -106,11 +114,13 @@ func (p program) invoke(ctx context.Context, t ncn.Task, do string) ([]byte, err
 		cmd := process.NewCommand("action."+t.Name, t.Node.Name, p.command)
 		cmd.Stdin = bytes.NewReader(input)
 		if do == "check" {
-			cmd.Name, cmd.ReadOnly = cmd.Name+".check", true
+			cmd.Name += ".check"
+			cmd.ReadOnly = true
 		}
 		out, err := process.Runner(site.ControllerExec).Run(ctx, cmd)
 		return out.Stdout, err
 	}
+
 	out, err := process.Run(ctx, p.command[0], p.command, input)
 	return out.Stdout, err
 }

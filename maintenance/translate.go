@@ -1,8 +1,8 @@
 package maintenance
 
 import (
+	"cmp"
 	"context"
-	"encoding/json"
 	"slices"
 
 	"github.com/ncnkit/lifecycle"
@@ -43,19 +43,20 @@ func (c Config) findAction(plugin string) (ncn.Action, bool) {
 }
 
 // toSpec translates a session whose hosts are the given nodes.
-func (c Config) toSpec(m Session, nodes []lifecycle.Node) ncn.Spec {
-	spec, isRegistered := c.Workflows[m.Workflow]
+func (c Config) toSpec(session Session, nodes []lifecycle.Node) ncn.Spec {
+	spec, isRegistered := c.Workflows[session.Workflow]
 	if !isRegistered {
 		spec = ncn.Spec{Op: ncn.OpMaintain}
 	}
-	spec.Hosts = m.Hosts
-	spec.Policy.NotBefore = m.StartAt.Time
+	spec.Hosts = session.Hosts
+	spec.Policy.NotBefore = session.StartAt.Time
 	if !slices.ContainsFunc(nodes, func(n lifecycle.Node) bool { return n.Role == lifecycle.Master }) {
 		spec.Policy.MaxConcurrent = c.MaxConcurrent
 	}
+
 	spec.Actions = slices.Clone(spec.Actions)
 	for _, kind := range []string{ActionPre, ActionHost, ActionPost} {
-		for _, a := range m.actionsOfType(kind) {
+		for _, a := range session.actionsOfType(kind) {
 			use := ncn.Use{Name: a.Plugin, Params: a.Metadata}
 			if _, isKnown := c.findAction(a.Plugin); !isKnown {
 				use.Name = a.nameInArchive()
@@ -66,75 +67,32 @@ func (c Config) toSpec(m Session, nodes []lifecycle.Node) ncn.Spec {
 	return spec
 }
 
-// sessionRun is this process's state for one session.
-type sessionRun struct {
-	Config
-	ID      string // empty until the session is submitted
-	Session Session
-	local   *downloadState
-}
+// translateSession validates a session, replaces its hosts with their inventory names, and
+// translates it to an ncn.Spec.
+func (c Config) translateSession(ctx context.Context, session *Session) (facts sessionFacts, err error) {
+	if c.Site == nil || c.Site.Inventory == nil {
+		return facts, errNoSite()
+	}
+	if err := cmp.Or(c.Site.Check(), c.checkSession(*session)); err != nil {
+		return facts, err
+	}
 
-// siteForSession returns a copy of the site whose actions receive the session's metadata and
-// downloads. The copy also includes the download action and the plug-ins from archives.
-func (c Config) siteForSession(id string, m Session) *ncn.Site {
-	if c.Site == nil {
-		return nil
+	nodes, err := c.resolveNodesOrAllWorkers(ctx, session.Hosts)
+	if err != nil {
+		return facts, err
 	}
-	t := sessionRun{c, id, m, &downloadState{fetching: make(chan struct{}, 1)}}
-	site := *c.Site
-	site.Actions = nil
-	if len(m.Download) > 0 && c.Source != nil {
-		site.Actions = append(site.Actions, t.downloadAction())
-	}
-	for _, a := range slices.Concat(c.Site.Actions, t.archiveActions()) {
-		if a.Do != nil {
-			a.Do = sessionWork{t, a.Do}
+
+	session.Hosts = nil
+	role := c.Workflows[session.Workflow].Role
+	for _, n := range nodes {
+		if role != "" && role != ncn.AnyRole && role != n.Role {
+			return facts, lifecycle.Invalid.Errorf(
+				"%s is a %s, but the workflow %s is for the role %s; remove the node from the session",
+				n.Name, n.Role, session.Workflow, role)
 		}
-		site.Actions = append(site.Actions, a)
+		session.Hosts = append(session.Hosts, n.Name)
 	}
-	return &site
-}
 
-// sessionWork wraps an action's work for use in a session.
-type sessionWork struct {
-	run sessionRun
-	own ncn.Work
-}
-
-func (w sessionWork) completeTask(t ncn.Task) ncn.Task {
-	t.Metadata = w.run.Session.Metadata
-	if len(w.run.Session.Download) > 0 {
-		t.Dir = w.run.sessionDir(w.run.ID)
-	}
-	return t
-}
-
-// Plan fetches any missing downloads before planning the action. If the session's download step has
-// not run yet, it sets ChangesFirst instead.
-func (w sessionWork) Plan(ctx context.Context, t ncn.Task) (json.RawMessage, error) {
-	if len(w.run.Session.Download) > 0 {
-		recorded, err := w.run.readRecordedChecksums(ctx)
-		if err == nil && len(recorded) > 0 {
-			err = w.run.fetchMissingDownloads(ctx)
-		}
-		if err != nil {
-			return nil, err
-		}
-		t.ChangesFirst = t.ChangesFirst || len(recorded) == 0
-	}
-	return w.own.Plan(ctx, w.completeTask(t))
-}
-
-// Steps wraps each step so that it first fetches any downloads that this controller is missing.
-func (w sessionWork) Steps(t ncn.Task, facts json.RawMessage) (steps, final []lifecycle.Step) {
-	steps, final = w.own.Steps(w.completeTask(t), facts)
-	steps, final = slices.Clone(steps), slices.Clone(final)
-	for _, list := range [][]lifecycle.Step{steps, final} {
-		for i, s := range list {
-			if len(w.run.Session.Download) > 0 && s.Do != nil {
-				list[i] = w.run.wrapStepToFetchDownloads(s)
-			}
-		}
-	}
-	return steps, final
+	facts.Spec = c.toSpec(*session, nodes)
+	return facts, nil
 }
