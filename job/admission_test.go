@@ -18,11 +18,12 @@ import (
 
 func TestAdmission(t *testing.T) {
 	const admitted, joined, refused = "admitted", "joined", "refused"
-	tonight := time.Date(2000, 1, 1, 22, 0, 0, 0, time.UTC) // the clock of a bubble begins on that day
-	w1, both := []string{"w1"}, newFlashSpec("w1", "w2")
-	for name, c := range map[string]struct {
+	tonight := time.Date(2000, 1, 1, 22, 0, 0, 0, time.UTC) // the synctest clock starts on that day
+	w1 := []string{"w1"}
+	both := newFlashSpec("w1", "w2")
+	tests := map[string]struct {
 		first, second flashSpec
-		between       func(ctx context.Context, p testProcess, id string) error
+		between       func(ctx context.Context, client testProcess, id string) error
 		want          string
 	}{
 		"equal":           {first: both, second: both, want: joined},
@@ -62,28 +63,33 @@ func TestAdmission(t *testing.T) {
 			first: both, second: both, want: admitted,
 			between: func(ctx context.Context, p testProcess, id string) error { return p.Execute(ctx, id) },
 		},
-	} {
+	}
+
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				s := newTestSite()
-				p, q := s.startClient(t), s.startClient(t)
-				first := p.mustSubmit(t, c.first)
-				if c.between != nil {
-					require.NoError(t, c.between(t.Context(), p, first))
+				site := newTestSite()
+				client := site.startClient(t)
+				other := site.startClient(t)
+				first := client.mustSubmit(t, tt.first)
+				if tt.between != nil {
+					require.NoError(t, tt.between(t.Context(), client, first))
 				}
-				_, previewed := q.Preview(t.Context(), c.second)
-				second, err := q.Submit(t.Context(), c.second)
-				if c.want == refused {
-					requireLockedBy(t, first, previewed)
+
+				_, previewErr := other.Preview(t.Context(), tt.second)
+				second, err := other.Submit(t.Context(), tt.second)
+
+				if tt.want == refused {
+					requireLockedBy(t, first, previewErr)
 					requireLockedBy(t, first, err)
-					all, err := q.List(t.Context(), job.Filter{})
+					all, err := other.List(t.Context(), job.Filter{})
 					require.NoError(t, err)
 					require.Len(t, all, 1, "a refusal leaves no job")
 					return
 				}
-				require.NoError(t, previewed)
+				require.NoError(t, previewErr)
 				require.NoError(t, err)
-				require.Equal(t, c.want == joined, first == second)
+				require.Equal(t, tt.want == joined, first == second)
 			})
 		})
 	}
@@ -91,31 +97,36 @@ func TestAdmission(t *testing.T) {
 
 func TestClaimOnAHostEndsWithThatHost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := newTestSite().startServer(t)
-		id := p.mustSubmit(t, flashSpec{Hosts: []string{"w1", "w2", "w3"}, Groups: []string{"g"}})
+		server := newTestSite().startServer(t)
+		id := server.mustSubmit(t, flashSpec{Hosts: []string{"w1", "w2", "w3"}, Groups: []string{"g"}})
 		time.Sleep(6 * time.Minute) // only w3 is left
-		p.mustSubmit(t, newFlashSpec("w1"))
+
+		server.mustSubmit(t, newFlashSpec("w1"))
+
 		for _, spec := range []flashSpec{newFlashSpec("w3"), {Hosts: []string{"w4"}, Groups: []string{"g"}}} {
-			_, err := p.Submit(t.Context(), spec)
+			_, err := server.Submit(t.Context(), spec)
 			requireLockedBy(t, id, err)
 		}
-		_, err := p.Submit(t.Context(), flashSpec{Hosts: []string{"w3"}, NoClaims: true})
+
+		_, err := server.Submit(t.Context(), flashSpec{Hosts: []string{"w3"}, NoClaims: true})
 		requireLockedBy(t, id+"-w3", err)
 	})
 }
 
 func TestConcurrentRequestsAdmitOneJob(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newTestSite()
+		site := newTestSite()
+
 		var wg sync.WaitGroup
 		for i := range 20 {
 			wg.Go(func() {
-				_, _ = s.startClient(t).Submit(t.Context(),
+				_, _ = site.startClient(t).Submit(t.Context(),
 					flashSpec{Hosts: []string{"w1"}, Version: fmt.Sprint(i % 2)})
 			})
 		}
 		wg.Wait()
-		all, err := s.startClient(t).List(t.Context(), job.Filter{})
+
+		all, err := site.startClient(t).List(t.Context(), job.Filter{})
 		require.NoError(t, err)
 		require.Len(t, all, 1)
 		require.Equal(t, lifecycle.StateOpen, all[0].State)
@@ -124,36 +135,40 @@ func TestConcurrentRequestsAdmitOneJob(t *testing.T) {
 
 func TestJobYieldsToARunThatBeginsDuringItsAdmission(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newTestSite()
+		site := newTestSite()
 		ran := make(chan error, 1)
-		j := &hookedJournal{Journal: s.store.Process("slow"), afterFind: func() {
-			go func() { ran <- engine.Run(t.Context(), s.newPlan("w1"), engine.WithJournal(s.store)) }()
+		j := &hookedJournal{Journal: site.store.Process("slow"), afterFind: func() {
+			go func() { ran <- engine.Run(t.Context(), site.newPlan("w1"), engine.WithJournal(site.store)) }()
 			time.Sleep(time.Minute)
 		}}
-		id, err := job.New(j, s.jobKind()).Submit(t.Context(), newFlashSpec("w1"), job.WithID("j"))
+
+		id, err := job.New(j, site.jobKind()).Submit(t.Context(), newFlashSpec("w1"), job.WithID("j"))
 		require.NoError(t, err)
-		require.ErrorContains(t, s.startServer(t).waitForJob(t, id).Err(), "single-run")
+
+		require.ErrorContains(t, site.startServer(t).waitForJob(t, id).Err(), "single-run")
 		require.NoError(t, <-ran)
 		time.Sleep(time.Hour)
-		s.requireFlashedOnce(t, 1)
+		site.requireFlashedRuns(t, 1)
 	})
 }
 
+// Continuing, updating and unholding claim hosts again, so they are refused if another job has one.
 func TestControlsThatTakeHostsUpAreAdmitted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newTestSite("w1")
-		p, ctx := s.startClient(t), t.Context()
-		failed := p.mustSubmit(t, newFlashSpec("w1"))
-		require.Error(t, p.Execute(ctx, failed))
-		held := p.mustSubmit(t, newFlashSpec("w2", "w3"))
-		require.NoError(t, p.Hold(ctx, held, "w2", "DIMM"))
+		site := newTestSite("w1")
+		ctx := t.Context()
+		client := site.startClient(t)
+		failed := client.mustSubmit(t, newFlashSpec("w1"))
+		require.Error(t, client.Execute(ctx, failed))
+		held := client.mustSubmit(t, newFlashSpec("w2", "w3"))
+		require.NoError(t, client.Hold(ctx, held, "w2", "DIMM"))
 
-		rival := p.mustSubmit(t, newFlashSpec("w1", "w2"))
-		requireLockedBy(t, rival, p.Continue(ctx, failed))
-		requireLockedBy(t, rival, p.Update(ctx, failed, newFlashSpec("w1", "w9")))
-		requireLockedBy(t, rival, p.Unhold(ctx, held, "w2"))
-		requireLockedBy(t, rival, p.Continue(ctx, held))
-		require.Equal(t, []job.HostState{job.HostFailed}, hostStates(p.waitForJob(t, failed)),
+		rival := client.mustSubmit(t, newFlashSpec("w1", "w2"))
+		requireLockedBy(t, rival, client.Continue(ctx, failed))
+		requireLockedBy(t, rival, client.Update(ctx, failed, newFlashSpec("w1", "w9")))
+		requireLockedBy(t, rival, client.Unhold(ctx, held, "w2"))
+		requireLockedBy(t, rival, client.Continue(ctx, held))
+		require.Equal(t, []job.HostState{job.HostFailed}, hostStates(client.waitForJob(t, failed)),
 			"a refusal changes nothing")
 	})
 }
@@ -167,12 +182,15 @@ func (fullJournal) Acquire(context.Context, string, string, string) (journal.Lea
 
 func TestSubmitToAFullJournalFailsAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, began := newTestSite(), time.Now()
-		jobs := job.New(fullJournal{s.store}, s.jobKind())
+		site := newTestSite()
+		began := time.Now()
+		jobs := job.New(fullJournal{site.store}, site.jobKind())
+
 		for range 2 { // the first failure must free the lock of the process
 			_, err := jobs.Submit(t.Context(), newFlashSpec("w1"))
 			require.ErrorIs(t, err, lifecycle.Unavailable)
 		}
+
 		require.Zero(t, time.Since(began))
 	})
 }

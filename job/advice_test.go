@@ -29,6 +29,7 @@ func defineDoomedKind() job.Definition[doomedSpec, struct{}] {
 			Do: func(context.Context) error { return lifecycle.Internal.Errorf("bad checksum") },
 		}}}, nil
 	}
+
 	return job.Definition[doomedSpec, struct{}]{
 		Rollout: func(_ string, spec doomedSpec, _ struct{}) (*rollout.Rollout, error) {
 			return &rollout.Rollout{
@@ -43,7 +44,7 @@ func defineDoomedKind() job.Definition[doomedSpec, struct{}] {
 }
 
 // requireRemedies checks the advice of WithSteps and of WithOverview.
-func requireRemedies(t *testing.T, jobs *job.Service, described, polled []job.Remedy) {
+func requireRemedies(t *testing.T, jobs *job.Service, withSteps, withOverview []job.Remedy) {
 	t.Helper()
 	list := func(s job.Status, err error) (remedies []job.Remedy) {
 		require.NoError(t, err)
@@ -52,14 +53,16 @@ func requireRemedies(t *testing.T, jobs *job.Service, described, polled []job.Re
 		}
 		return remedies
 	}
-	require.Equal(t, described, list(jobs.Get(t.Context(), "j", job.WithSteps)), "Describe")
-	require.Equal(t, polled, list(jobs.Get(t.Context(), "j", job.WithOverview)), "Overview")
+
+	require.Equal(t, withSteps, list(jobs.Get(t.Context(), "j", job.WithSteps)), "WithSteps")
+	require.Equal(t, withOverview, list(jobs.Get(t.Context(), "j", job.WithOverview)), "WithOverview")
 }
 
 func TestAdviceFollowsTheStateOfAJob(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		type remedies = []job.Remedy
-		ctx, records := t.Context(), journal.NewMemory()
+		ctx := t.Context()
+		records := journal.NewMemory()
 		jobs := job.New(records, job.Define(defineDoomedKind()))
 		lacking := defineDoomedKind()
 		lacking.CheckCanExecute = func(doomedSpec, struct{}) error { return lifecycle.NotFound.Errorf("no flash") }
@@ -86,6 +89,7 @@ func TestAdviceFollowsTheStateOfAJob(t *testing.T) {
 	})
 }
 
+// The advice covers at most three hosts, and arrives even if the kind's Advise function hangs.
 func TestAdviceIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		kind := defineDoomedKind()
@@ -95,7 +99,9 @@ func TestAdviceIsBounded(t *testing.T) {
 		}
 		jobs := job.New(nil, job.Define(kind))
 		spec := doomedSpec{Hosts: []string{"a", "b", "c", "d", "e"}, Budget: 5}
+
 		require.NoError(t, jobs.Run(t.Context(), spec, job.WithID("j")))
+
 		const read, describe = job.RemedyReadRun, job.RemedyDetail
 		requireRemedies(t, jobs, []job.Remedy{job.RemedyCheck, read, read, read, job.RemedySubmit},
 			[]job.Remedy{describe, describe, describe})
@@ -109,7 +115,9 @@ func TestKindWithOnlyUnreserveIsRefused(t *testing.T) {
 		r.Unreserve = func(context.Context, string) {}
 		return r, err
 	}
+
 	_, err := job.New(journal.NewMemory(), job.Define(kind)).Submit(t.Context(), doomedSpec{Hosts: []string{"a"}})
+
 	require.ErrorIs(t, err, lifecycle.Invalid)
 	require.ErrorContains(t, err, "Unreserve")
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -18,10 +19,11 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-// eraser is a kind of job, and its journal. The steps are drain, wipe, install, and finally undo.
+// eraser is both a job kind and its journal, so that a test can act at any moment of a run. The
+// steps are drain, wipe and install, with undo as the final step.
 type eraser struct {
 	journal.Journal
-	at func(host, moment string) // such as "wipe intent"
+	at func(host, moment string) // called at each moment, such as "wipe intent"
 
 	mu      sync.Mutex
 	effects map[string]string // by host
@@ -32,7 +34,7 @@ func newEraser(hosts ...string) (*eraser, *job.Service) {
 	r := rollout.Rollout{
 		Hosts: hosts, Plan: e.plan, Policy: rollout.Policy{MaxConcurrent: len(hosts)},
 		Planner: func(ctx context.Context, _ string, args, _ json.RawMessage) (*lifecycle.Plan, error) {
-			return e.plan(ctx, string(args[1:len(args)-1]))
+			return e.plan(ctx, strings.Trim(string(args), `"`))
 		},
 	}
 	return e, job.New(e, job.Define(job.Definition[waitSpec, struct{}]{
@@ -59,6 +61,7 @@ func (e *eraser) plan(_ context.Context, host string) (*lifecycle.Plan, error) {
 			},
 		}
 	}
+
 	return &lifecycle.Plan{
 		Kind: "erase", Target: host, Args: fmt.Appendf(nil, "%q", host),
 		Steps: []lifecycle.Step{step("drain"), step("wipe"), step("install")}, Finally: []lifecycle.Step{step("undo")},
@@ -87,74 +90,94 @@ func TestNoEffectBeginsAfterARequest(t *testing.T) {
 	controls := map[string]control{
 		"cancel": (*job.Service).Cancel, "delete": (*job.Service).Delete, "stop": (*job.Service).Stop,
 	}
-	for moment, want := range map[string]struct{ canceled, stopped string }{
-		"drain intent":      {"", ""},
-		"wipe precondition": {"drain undo ", "drain "},
-		"wipe intent":       {"drain undo ", "drain "},
-		"wipe wait":         {"drain undo ", "drain "},
-		"install intent":    {"drain wipe undo ", allEffects},
-	} {
+	tests := map[string]struct{ canceled, stopped string }{
+		"drain intent":      {canceled: "", stopped: ""},
+		"wipe precondition": {canceled: "drain undo ", stopped: "drain "},
+		"wipe intent":       {canceled: "drain undo ", stopped: "drain "},
+		"wipe wait":         {canceled: "drain undo ", stopped: "drain "},
+		"install intent":    {canceled: "drain wipe undo ", stopped: allEffects}, // a stop finishes an erased host
+	}
+
+	for moment, want := range tests {
 		for name, send := range controls {
-			synctest.Test(t, func(t *testing.T) {
-				e, jobs := newEraser("a")
-				sendOnce := sync.OnceValue(func() error { return send(job.New(e.Journal), t.Context(), "j", "test") })
-				e.at = func(_, now string) {
-					if now == moment {
-						_ = sendOnce()
+			t.Run(name+" at "+moment, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					e, jobs := newEraser("a")
+					operator := job.New(e.Journal)
+					sendOnce := sync.OnceValue(func() error { return send(operator, t.Context(), "j", "test") })
+					e.at = func(_, now string) {
+						if now == moment {
+							_ = sendOnce()
+						}
 					}
-				}
-				err := jobs.Run(t.Context(), waitSpec{}, job.WithID("j"))
-				require.NoError(t, sendOnce())
-				if name != "stop" {
-					require.ErrorIs(t, err, lifecycle.Canceled)
-					require.Equal(t, want.canceled, e.effects["a"], "%s at %s", name, moment)
-					return
-				}
-				require.Equal(t, want.stopped, e.effects["a"], moment)
-				if err != nil {
-					require.NoError(t, jobs.Continue(t.Context(), "j"))
-					require.NoError(t, jobs.Execute(t.Context(), "j"), moment)
-				}
-				require.Equal(t, allEffects, e.effects["a"], moment)
+
+					err := jobs.Run(t.Context(), waitSpec{}, job.WithID("j"))
+
+					require.NoError(t, sendOnce())
+					if name != "stop" {
+						require.ErrorIs(t, err, lifecycle.Canceled)
+						require.Equal(t, want.canceled, e.effects["a"])
+						return
+					}
+					require.Equal(t, want.stopped, e.effects["a"])
+
+					if err != nil {
+						require.NoError(t, jobs.Continue(t.Context(), "j"))
+						require.NoError(t, jobs.Execute(t.Context(), "j"))
+					}
+					require.Equal(t, allEffects, e.effects["a"])
+				})
 			})
 		}
 	}
 }
 
+// A job is stopped while one host is intact and one is erased. The next request arrives while it is
+// still finishing the erased host.
 func TestJobThatFinishesAHostTakesFurtherRequests(t *testing.T) {
-	for then, want := range map[string]map[string]string{
+	tests := map[string]map[string]string{
 		"nothing":   {"intact": "drain ", "erased": allEffects},
 		"wind down": {"intact": "drain ", "erased": allEffects},
 		"continue":  {"intact": allEffects, "erased": allEffects},
 		"cancel":    {"intact": "drain undo ", "erased": "drain wipe undo "},
-	} {
-		synctest.Test(t, func(t *testing.T) {
-			e, jobs := newEraser("intact", "erased")
-			e.at = func(host, moment string) {
-				time.Sleep(map[string]time.Duration{
-					"intact wipe precondition": 2 * time.Minute, "erased install precondition": 5 * time.Minute,
-				}[host+" "+moment])
-			}
-			ctx, windDown, ended := t.Context(), make(chan struct{}), make(chan error)
-			go func() { ended <- jobs.With(lifecycle.WithWindDown(windDown)).Run(ctx, waitSpec{}, job.WithID("j")) }()
-			time.Sleep(time.Minute)
-			if then == "wind down" {
-				close(windDown)
-			} else {
-				require.NoError(t, jobs.Stop(ctx, "j", "test"))
-			}
-			time.Sleep(2 * time.Minute)
-			state := lifecycle.StateOpen
-			switch then {
-			case "continue":
-				state = lifecycle.StateDone
-				require.NoError(t, jobs.Continue(ctx, "j"))
-			case "cancel":
-				state = lifecycle.StateCanceled
-				require.NoError(t, jobs.Cancel(ctx, "j", "test"))
-			}
-			require.Equal(t, state, lifecycle.StateOf(<-ended), then)
-			require.Equal(t, want, e.effects, then)
+	}
+
+	for then, want := range tests {
+		t.Run(then, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				e, jobs := newEraser("intact", "erased")
+				delays := map[string]time.Duration{
+					"intact wipe precondition":    2 * time.Minute,
+					"erased install precondition": 5 * time.Minute,
+				}
+				e.at = func(host, moment string) { time.Sleep(delays[host+" "+moment]) }
+				ctx := t.Context()
+				windDown := make(chan struct{})
+				owner := jobs.With(lifecycle.WithWindDown(windDown))
+				ended := make(chan error)
+				go func() { ended <- owner.Run(ctx, waitSpec{}, job.WithID("j")) }()
+				time.Sleep(time.Minute)
+
+				if then == "wind down" {
+					close(windDown)
+				} else {
+					require.NoError(t, jobs.Stop(ctx, "j", "test"))
+				}
+				time.Sleep(2 * time.Minute)
+
+				state := lifecycle.StateOpen
+				switch then {
+				case "continue":
+					state = lifecycle.StateDone
+					require.NoError(t, jobs.Continue(ctx, "j"))
+				case "cancel":
+					state = lifecycle.StateCanceled
+					require.NoError(t, jobs.Cancel(ctx, "j", "test"))
+				}
+
+				require.Equal(t, state, lifecycle.StateOf(<-ended))
+				require.Equal(t, want, e.effects)
+			})
 		})
 	}
 }
@@ -162,20 +185,23 @@ func TestJobThatFinishesAHostTakesFurtherRequests(t *testing.T) {
 // The host starts after the control has seen it waiting, and before the request is recorded.
 func TestHoldOrSkipThatRacesWithTheStartChangesNothing(t *testing.T) {
 	type control func(*job.Service, context.Context, string, string, string) error
-	for _, send := range []control{(*job.Service).Hold, (*job.Service).Skip} {
-		synctest.Test(t, func(t *testing.T) {
-			e, jobs := newEraser("a")
-			e.at = func(_, moment string) {
-				time.Sleep(map[string]time.Duration{"request": time.Second, "drain precondition": time.Minute}[moment])
-			}
-			id, err := jobs.Submit(t.Context(), waitSpec{})
-			require.NoError(t, err)
-			sent := make(chan error, 1)
-			go func() { sent <- send(jobs, t.Context(), id, "a", "in use") }()
-			synctest.Wait()
-			require.Error(t, jobs.Execute(t.Context(), id))
-			require.NoError(t, <-sent)
-			require.Empty(t, e.effects)
+	for name, send := range map[string]control{"hold": (*job.Service).Hold, "skip": (*job.Service).Skip} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				e, jobs := newEraser("a")
+				delays := map[string]time.Duration{"request": time.Second, "drain precondition": time.Minute}
+				e.at = func(_, moment string) { time.Sleep(delays[moment]) }
+				id, err := jobs.Submit(t.Context(), waitSpec{})
+				require.NoError(t, err)
+
+				sent := make(chan error, 1)
+				go func() { sent <- send(jobs, t.Context(), id, "a", "in use") }()
+				synctest.Wait()
+				require.Error(t, jobs.Execute(t.Context(), id))
+
+				require.NoError(t, <-sent)
+				require.Empty(t, e.effects)
+			})
 		})
 	}
 }
@@ -192,7 +218,9 @@ func TestHostsShareTheReadsOfRequests(t *testing.T) {
 				time.Sleep(time.Millisecond)
 			}
 		}
+
 		require.NoError(t, jobs.Run(t.Context(), waitSpec{}, job.WithID("j")))
-		require.Less(t, int(reads.Load()), 4*len(hosts), "each host asks 11 times")
+
+		require.Less(t, int(reads.Load()), 4*len(hosts), "without sharing, each host would read 11 times")
 	})
 }

@@ -21,6 +21,8 @@ type Greeting struct {
 
 func (Greeting) JobKind() string { return "greeting" }
 
+// A custom job kind needs one function that plans a host, and one that restores that plan from the
+// journal after a restart.
 func ExampleDefine() {
 	plan := func(_ context.Context, host string) (*lifecycle.Plan, error) {
 		args, err := json.Marshal(host)
@@ -46,8 +48,10 @@ func ExampleDefine() {
 	ctx := context.Background()
 	jobs := job.New(nil, greetings) // a real program passes a journal
 	id, _ := jobs.Submit(ctx, Greeting{Hosts: []string{"n1", "n2"}})
-	_, err := jobs.Submit(ctx, Greeting{Hosts: []string{"n2"}})
+
+	_, err := jobs.Submit(ctx, Greeting{Hosts: []string{"n2"}}) // the first job has claimed n2
 	fmt.Println(lifecycle.KindOf(err))
+
 	err = jobs.Execute(ctx, id)
 	fmt.Println(err)
 	// Output:
@@ -65,11 +69,13 @@ func ExampleService_Preview() {
 		Policy: rollout.Policy{MaxConcurrent: 2, Canary: 1},
 	}
 	jobs := job.New(site.Journal, ncn.Kind(site))
+
 	preview, err := jobs.Preview(context.Background(), spec)
 	if err != nil {
 		fmt.Println(err)
 		return
 	}
+
 	fmt.Println("refusal:", preview.Err())
 	for _, s := range preview.Schedule.Hosts {
 		fmt.Println(s.Host, "wave", s.Wave)
@@ -104,6 +110,7 @@ func ExampleService_Serve() {
 	for _, host := range status.Hosts {
 		fmt.Println(host.Name, host.State)
 	}
+
 	stop()
 	fmt.Println("serve:", <-served)
 	// Output:

@@ -16,7 +16,7 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-// flashSpec asks to flash hosts, which is one-shot, and to boot them, which takes 5 minutes.
+// flashSpec is a job that flashes each host in a one-shot step, and then boots it in 5 minutes.
 type flashSpec struct {
 	Hosts    []string  `json:"hosts"`
 	Version  string    `json:"version,omitempty"`
@@ -32,15 +32,16 @@ func newFlashSpec(hosts ...string) flashSpec { return flashSpec{Hosts: hosts} }
 
 // testSite is a simulated site with one journal.
 type testSite struct {
-	mu        sync.Mutex
-	store     *journal.Memory
-	flashed   map[string]int  // by run
-	broken    map[string]bool // hosts that do not boot
-	processes int
-	unplanned bool // no host can be planned
-	out       func(context.Context) ([]lifecycle.Disruption, error)
+	mu            sync.Mutex
+	store         *journal.Memory
+	flashed       map[string]int  // by run
+	broken        map[string]bool // hosts that do not boot
+	processes     int
+	failsPlanning bool // no host can be planned
+	unavailable   func(context.Context) ([]lifecycle.Disruption, error)
 }
 
+// newTestSite returns a site on which the named hosts do not boot.
 func newTestSite(broken ...string) *testSite {
 	s := &testSite{store: journal.NewMemory(), flashed: map[string]int{}, broken: map[string]bool{}}
 	for _, h := range broken {
@@ -55,11 +56,20 @@ func (s *testSite) withLock(f func()) {
 	f()
 }
 
-func (s *testSite) repairHosts() { s.withLock(func() { clear(s.broken); s.unplanned = false }) }
+func (s *testSite) repairHosts() {
+	s.withLock(func() {
+		clear(s.broken)
+		s.failsPlanning = false
+	})
+}
 
 func (s *testSite) newPlan(host string) *lifecycle.Plan {
 	args, _ := json.Marshal(host)
-	run := func(ctx context.Context) string { e, _ := lifecycle.ExecutionFrom(ctx); return e.Run }
+	run := func(ctx context.Context) string {
+		execution, _ := lifecycle.ExecutionFrom(ctx)
+		return execution.Run
+	}
+
 	flash := lifecycle.Step{
 		ID: "flash", Effect: lifecycle.OneShot,
 		Done: func(ctx context.Context) (done bool, _ error) {
@@ -75,10 +85,12 @@ func (s *testSite) newPlan(host string) *lifecycle.Plan {
 			return nil
 		},
 	}
+
 	boot := lifecycle.Step{ID: "boot", Effect: lifecycle.Idempotent, Help: "check DHCP",
 		Do: func(ctx context.Context) error {
 			var broken bool
-			if s.withLock(func() { broken = s.broken[host] }); broken {
+			s.withLock(func() { broken = s.broken[host] })
+			if broken {
 				return lifecycle.Precondition.Errorf("no DHCP")
 			}
 			select {
@@ -88,11 +100,21 @@ func (s *testSite) newPlan(host string) *lifecycle.Plan {
 				return ctx.Err()
 			}
 		}}
+
 	tidy := lifecycle.Step{ID: "tidy", Effect: lifecycle.Idempotent, Do: func(context.Context) error { return nil }}
 	return &lifecycle.Plan{
 		ID: "single-run", Kind: "flash.host", Target: host, Args: args,
 		Steps: []lifecycle.Step{flash, boot}, Finally: []lifecycle.Step{tidy},
 	}
+}
+
+func (s *testSite) planHost(_ context.Context, host string) (*lifecycle.Plan, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.failsPlanning {
+		return nil, lifecycle.Precondition.Errorf("no plan")
+	}
+	return s.newPlan(host), nil
 }
 
 func (s *testSite) restorePlan(_ context.Context, _ string, args, _ json.RawMessage) (*lifecycle.Plan, error) {
@@ -114,16 +136,9 @@ func (s *testSite) jobDefinition() job.Definition[flashSpec, struct{}] {
 		},
 		Rollout: func(_ string, spec flashSpec, _ struct{}) (*rollout.Rollout, error) {
 			return &rollout.Rollout{
-				Hosts: spec.Hosts, ReadOnly: spec.ReadOnly, Planner: s.restorePlan, Unavailable: s.out,
+				Hosts: spec.Hosts, ReadOnly: spec.ReadOnly, Planner: s.restorePlan, Unavailable: s.unavailable,
 				Policy: rollout.Policy{MaxConcurrent: 2, NotBefore: spec.Start},
-				Plan: func(_ context.Context, host string) (p *lifecycle.Plan, err error) {
-					s.withLock(func() {
-						if p = s.newPlan(host); s.unplanned {
-							p, err = nil, lifecycle.Precondition.Errorf("no plan")
-						}
-					})
-					return p, err
-				},
+				Plan:   s.planHost,
 			}, nil
 		},
 	}
@@ -137,24 +152,32 @@ type testProcess struct {
 	kill func()
 }
 
-// isDeadKey finds the flag of a killed process. Its goroutines continue, and must have no effect.
+// isDeadKey is the context key for a killed process's flag. The process's goroutines keep running,
+// and must have no effect.
 type isDeadKey struct{}
 
 // startClient returns a process that runs nothing by itself.
 func (s *testSite) startClient(t *testing.T) testProcess {
 	var name string
-	s.withLock(func() { s.processes++; name = fmt.Sprintf("p%d", s.processes) })
-	c := s.store.Process(name)
+	s.withLock(func() {
+		s.processes++
+		name = fmt.Sprintf("p%d", s.processes)
+	})
+	process := s.store.Process(name)
+
 	isDead := false
 	ctx, cancel := context.WithCancel(context.WithValue(t.Context(), isDeadKey{}, &isDead))
 	kill := func() {
 		s.withLock(func() { isDead = true })
-		c.Kill()
+		process.Kill()
 		cancel()
 	}
-	return testProcess{job.New(c, s.jobKind()).With(lifecycle.WithOwner(name)), name, ctx, kill}
+
+	service := job.New(process, s.jobKind()).With(lifecycle.WithOwner(name))
+	return testProcess{Service: service, name: name, ctx: ctx, kill: kill}
 }
 
+// startServer returns a process that executes all jobs in the journal.
 func (s *testSite) startServer(t *testing.T) testProcess {
 	p := s.startClient(t)
 	go func() { _ = p.Serve(p.ctx) }()
@@ -177,7 +200,9 @@ func (p testProcess) waitForJob(t *testing.T, id string) job.Status {
 	return status
 }
 
-func (s *testSite) requireFlashedOnce(t *testing.T, runs int) {
+// requireFlashedRuns requires that the given number of runs have flashed their host, each exactly
+// once.
+func (s *testSite) requireFlashedRuns(t *testing.T, runs int) {
 	t.Helper()
 	s.withLock(func() {
 		require.Len(t, s.flashed, runs)
@@ -224,4 +249,21 @@ func (j *hookedJournal) Records(ctx context.Context, id string) ([]journal.Recor
 func (j *hookedJournal) Find(ctx context.Context, q journal.Query) ([]journal.RunSummary, error) {
 	defer callOnce(&j.afterFind)
 	return j.Journal.Find(ctx, q)
+}
+
+// kindWith returns the site's job kind, with its rollouts changed by edit.
+func (s *testSite) kindWith(edit func(*rollout.Rollout)) job.Kind {
+	d := s.jobDefinition()
+	build := d.Rollout
+	d.Rollout = func(id string, spec flashSpec, facts struct{}) (*rollout.Rollout, error) {
+		r, err := build(id, spec, facts)
+		edit(r)
+		return r, err
+	}
+	return job.Define(d)
+}
+
+// serviceWith returns a service whose rollouts are changed by edit.
+func (s *testSite) serviceWith(edit func(*rollout.Rollout)) *job.Service {
+	return job.New(s.store, s.kindWith(edit))
 }

@@ -14,7 +14,7 @@ import (
 
 func TestRequestWithoutIDDoesNotContinueAnIdleErasingJob(t *testing.T) {
 	const day = 24 * time.Hour
-	for name, tt := range map[string]struct {
+	tests := map[string]struct {
 		earlier, version string
 		idle             time.Duration
 		opts             []job.Option
@@ -27,10 +27,13 @@ func TestRequestWithoutIDDoesNotContinueAnIdleErasingJob(t *testing.T) {
 		"failed, with a new ID":   {earlier: "failed", idle: 30 * day, opts: []job.Option{job.WithID("second")}},
 		"failed and canceled":     {earlier: "failed, canceled", idle: 30 * day},
 		"interrupted, no erasing": {earlier: "open, interrupted", version: "harmless", idle: 30 * day},
-	} {
+	}
+
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				site, spec := newTestSite(), flashSpec{Hosts: []string{"n1"}, Version: tt.version}
+				site := newTestSite()
+				spec := flashSpec{Hosts: []string{"n1"}, Version: tt.version}
 				jobs := site.newErasingService()
 				site.leaveFirstJob(t, jobs, spec, tt.earlier)
 				time.Sleep(tt.idle)
@@ -43,7 +46,8 @@ func TestRequestWithoutIDDoesNotContinueAnIdleErasingJob(t *testing.T) {
 
 func TestIdleTimeCountsFromTheLastActivity(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		site, spec := newTestSite("n1"), newFlashSpec("n1")
+		site := newTestSite("n1")
+		spec := newFlashSpec("n1")
 		jobs := site.newErasingService()
 		for range 3 {
 			require.ErrorIs(t, jobs.Run(t.Context(), spec), lifecycle.Incomplete)
@@ -52,13 +56,14 @@ func TestIdleTimeCountsFromTheLastActivity(t *testing.T) {
 		site.repairHosts()
 
 		require.NoError(t, jobs.Run(t.Context(), spec))
-		site.requireFlashedOnce(t, 1)
+		site.requireFlashedRuns(t, 1)
 	})
 }
 
 func TestResumedJobDoesNotTakeCreditForOldHosts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		site, spec := newTestSite(), flashSpec{Hosts: []string{"n1", "n2", "n3"}, Version: "harmless"}
+		site := newTestSite()
+		spec := flashSpec{Hosts: []string{"n1", "n2", "n3"}, Version: "harmless"}
 		jobs := site.newErasingService()
 		brief, cancel := context.WithTimeout(t.Context(), 7*time.Minute) // n1 and n2 are done by then
 		defer cancel()
@@ -66,10 +71,10 @@ func TestResumedJobDoesNotTakeCreditForOldHosts(t *testing.T) {
 		time.Sleep(30 * 24 * time.Hour)
 
 		require.Equal(t, lifecycle.Incomplete, lifecycle.KindOf(jobs.Run(t.Context(), spec)))
-		site.requireFlashedOnce(t, 3)
+		site.requireFlashedRuns(t, 3)
 
 		require.NoError(t, jobs.Run(t.Context(), spec))
-		site.requireFlashedOnce(t, 6)
+		site.requireFlashedRuns(t, 6)
 	})
 }
 
@@ -84,8 +89,8 @@ func TestFailedFinalStepIsNotTemporary(t *testing.T) {
 
 		err := jobs.Run(t.Context(), newFlashSpec("n1"), job.WithID("first"))
 
-		status, unread := jobs.Get(t.Context(), "first")
-		require.NoError(t, unread)
+		status, readErr := jobs.Get(t.Context(), "first")
+		require.NoError(t, readErr)
 		require.Equal(t, job.HostNeedsAttention, status.Hosts[0].State)
 		for _, err := range []error{err, status.Err(), status.Hosts[0].Err(), jobs.Execute(t.Context(), "first")} {
 			require.Equal(t, lifecycle.Incomplete, lifecycle.KindOf(err))

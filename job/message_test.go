@@ -17,15 +17,19 @@ import (
 
 func TestErrorOfAJobOfOneHostNamesTheHostOnce(t *testing.T) {
 	for _, cause := range []string{"no plan", "w1 is unreachable", "w1: w1 is unreachable"} {
-		synctest.Test(t, func(t *testing.T) {
-			jobs := newTestSite().serviceWith(func(r *rollout.Rollout) {
-				r.Plan = func(context.Context, string) (*lifecycle.Plan, error) {
-					return nil, lifecycle.Precondition.Errorf("%s", cause)
-				}
+		t.Run(cause, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				jobs := newTestSite().serviceWith(func(r *rollout.Rollout) {
+					r.Plan = func(context.Context, string) (*lifecycle.Plan, error) {
+						return nil, lifecycle.Precondition.Errorf("%s", cause)
+					}
+				})
+
+				err := jobs.Run(t.Context(), newFlashSpec("w1"), job.WithID("j"))
+
+				require.ErrorIs(t, err, lifecycle.Precondition)
+				require.Equal(t, 1, strings.Count(err.Error(), "w1"), err)
 			})
-			err := jobs.Run(t.Context(), newFlashSpec("w1"), job.WithID("j"))
-			require.ErrorIs(t, err, lifecycle.Precondition)
-			require.Equal(t, 1, strings.Count(err.Error(), "w1"), err)
 		})
 	}
 }
@@ -33,6 +37,7 @@ func TestErrorOfAJobOfOneHostNamesTheHostOnce(t *testing.T) {
 func TestErrorOfAHaltedJobHasTheCauseOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		jobs := newTestSite("w1").serviceWith(func(r *rollout.Rollout) { r.Policy.Canary = 1 })
+
 		require.EqualError(t, jobs.Run(t.Context(), newFlashSpec("w1", "w2"), job.WithID("j")),
 			"job j failed: w1: boot: no DHCP; hosts: 1 failed, 1 left; halted: the canary w1 failed")
 
@@ -54,7 +59,9 @@ func TestCanceledHostIsNotCountedAsFailed(t *testing.T) {
 			}
 		})
 		time.AfterFunc(time.Minute, func() { _ = jobs.Cancel(t.Context(), "j", "wrong rack") })
+
 		err := jobs.Run(t.Context(), newFlashSpec("w1", "w2"), job.WithID("j"))
+
 		require.ErrorIs(t, err, lifecycle.Canceled)
 		require.ErrorContains(t, err, "hosts: 1 canceled, 1 left")
 	})
@@ -62,17 +69,19 @@ func TestCanceledHostIsNotCountedAsFailed(t *testing.T) {
 
 func TestMessagesOfAHostOmitItsName(t *testing.T) {
 	cause := lifecycle.Denied.Errorf("wrong password")
-	for name, tc := range map[string]struct {
+	tests := map[string]struct {
 		err  error
 		want string
 	}{
 		"error about the host":     {lifecycle.Wrap(cause, "w1"), "wrong password"},
 		"annotated error":          {fmt.Errorf("login: %w", lifecycle.Wrap(cause, "w1")), "login: wrong password"},
 		"error about another host": {lifecycle.Wrap(cause, "m1"), "m1: wrong password"},
-	} {
+	}
+
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				fail := func(context.Context) error { return tc.err }
+				fail := func(context.Context) error { return tt.err }
 				jobs := newTestSite().serviceWith(func(r *rollout.Rollout) {
 					r.Plan = func(_ context.Context, host string) (*lifecycle.Plan, error) {
 						step := lifecycle.Step{ID: "probe", Summary: "probe", Effect: lifecycle.Read, Do: fail}
@@ -84,18 +93,20 @@ func TestMessagesOfAHostOmitItsName(t *testing.T) {
 
 				status, err := jobs.Get(t.Context(), "j", job.WithSteps)
 				require.NoError(t, err)
-				require.Equal(t, tc.want, status.Hosts[0].Steps[0].Message)
-				require.Equal(t, "probe: "+tc.want, status.Hosts[0].Message)
+				require.Equal(t, tt.want, status.Hosts[0].Steps[0].Message)
+				require.Equal(t, "probe: "+tt.want, status.Hosts[0].Message)
 			})
 		})
 	}
 }
 
 func TestSuggestedLimitDoesNotDependOnTheWaitReason(t *testing.T) {
-	for name, reason := range map[string]string{
+	tests := map[string]string{
 		"short reason":                 "not ready",
 		"reason that the journal cuts": strings.Repeat("not ready, ", 500),
-	} {
+	}
+
+	for name, reason := range tests {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				jobs := newTestSite().serviceWith(func(r *rollout.Rollout) {
@@ -127,7 +138,8 @@ func TestSuggestedLimitDoesNotDependOnTheWaitReason(t *testing.T) {
 				limits["waiting"] = readLimit()
 
 				require.Error(t, <-ended)
-				limits["halted"], limits["event"] = readLimit(), inEvent
+				limits["halted"] = readLimit()
+				limits["event"] = inEvent
 
 				want := map[string]int{"preview": 3, "submitted": 3, "waiting": 3, "halted": 3, "event": 3}
 				require.Equal(t, want, limits, "two hosts are out of service, and the job needs one more")

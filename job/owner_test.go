@@ -34,29 +34,38 @@ func (s *testSite) stateOfRun(t *testing.T, id string) lifecycle.State {
 }
 
 func TestNoServerExecutesAStoppedJob(t *testing.T) {
-	for want, control := range map[lifecycle.State]func(context.Context, testProcess, string) error{
+	tests := map[lifecycle.State]func(context.Context, testProcess, string) error{
 		lifecycle.StateDone:     func(ctx context.Context, p testProcess, id string) error { return p.Continue(ctx, id) },
 		lifecycle.StateCanceled: func(ctx context.Context, p testProcess, id string) error { return p.Cancel(ctx, id, "no") },
-	} {
-		runWithTestSite(t, func(t *testing.T, ctx context.Context, s *testSite, p testProcess) {
-			id := p.mustSubmit(t, newFlashSpec("a", "b", "c"))
-			executed := make(chan error, 1)
-			go func() { executed <- s.startClient(t).Execute(ctx, id) }()
-			time.Sleep(time.Minute) // a and b boot
-			s.startServer(t)
-			require.NoError(t, p.Stop(ctx, id, "Ctrl-C"))
-			require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(<-executed))
+	}
 
-			synctest.Wait()
-			records := s.countRecords(t)
-			time.Sleep(time.Hour)
-			require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(p.Execute(ctx, id)))
-			require.Equal(t, records, s.countRecords(t), "a poll writes nothing")
-			s.requireFlashedOnce(t, 2)
+	for want, control := range tests {
+		t.Run(string(want), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				ctx := t.Context()
+				site := newTestSite()
+				client := site.startClient(t)
+				id := client.mustSubmit(t, newFlashSpec("a", "b", "c"))
+				executed := make(chan error, 1)
+				go func() { executed <- site.startClient(t).Execute(ctx, id) }()
+				time.Sleep(time.Minute) // a and b boot
+				site.startServer(t)
 
-			require.NoError(t, control(ctx, p, id))
-			require.Equal(t, want, p.waitForJob(t, id).State)
-			s.requireFlashedOnce(t, map[lifecycle.State]int{lifecycle.StateDone: 3, lifecycle.StateCanceled: 2}[want])
+				require.NoError(t, client.Stop(ctx, id, "Ctrl-C"))
+				require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(<-executed))
+
+				synctest.Wait()
+				records := site.countRecords(t)
+				time.Sleep(time.Hour)
+				require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(client.Execute(ctx, id)))
+				require.Equal(t, records, site.countRecords(t), "a poll writes nothing")
+				site.requireFlashedRuns(t, 2)
+
+				require.NoError(t, control(ctx, client, id))
+				require.Equal(t, want, client.waitForJob(t, id).State)
+				wantFlashed := map[lifecycle.State]int{lifecycle.StateDone: 3, lifecycle.StateCanceled: 2}
+				site.requireFlashedRuns(t, wantFlashed[want])
+			})
 		})
 	}
 }
@@ -68,31 +77,35 @@ func (s *testSite) newServiceThatLacksAnAction() *job.Service {
 }
 
 func TestOwnerThatLacksAPartOnlyCancels(t *testing.T) {
-	runWithTestSite(t, func(t *testing.T, ctx context.Context, s *testSite, p testProcess) {
-		id := p.mustSubmit(t, newFlashSpec("a", "b", "c"))
+	synctest.Test(t, func(t *testing.T) {
+		ctx := t.Context()
+		site := newTestSite()
+		client := site.startClient(t)
+		id := client.mustSubmit(t, newFlashSpec("a", "b", "c"))
 		interrupted, cancel := context.WithTimeout(ctx, time.Minute)
 		defer cancel()
-		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(p.Execute(interrupted, id)))
-		lacking := s.newServiceThatLacksAnAction()
-		records := s.countRecords(t)
+		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(client.Execute(interrupted, id)))
+
+		lacking := site.newServiceThatLacksAnAction()
+		records := site.countRecords(t)
 		err := lacking.Execute(ctx, id)
 		require.ErrorIs(t, err, lifecycle.NotFound)
 		require.ErrorContains(t, err, "firmware")
 		serving, stop := context.WithTimeout(ctx, time.Hour)
 		defer stop()
 		require.NoError(t, lacking.Serve(serving))
-		require.Equal(t, records, s.countRecords(t))
+		require.Equal(t, records, site.countRecords(t))
 
 		require.NoError(t, lacking.Cancel(ctx, id, "wrong version"))
 		require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(lacking.Execute(ctx, id)))
-		require.Equal(t, lifecycle.StateCanceled, s.stateOfRun(t, rollout.RunID(id, "a")))
+		require.Equal(t, lifecycle.StateCanceled, site.stateOfRun(t, rollout.RunID(id, "a")))
 		require.ErrorIs(t, lacking.Continue(ctx, id), lifecycle.NotFound)
 		require.ErrorIs(t, lacking.Update(ctx, id, newFlashSpec("a", "b")), lifecycle.NotFound)
-		require.Equal(t, lifecycle.StateCanceled, s.stateOfRun(t, id))
+		require.Equal(t, lifecycle.StateCanceled, site.stateOfRun(t, id))
 
-		require.NoError(t, p.Continue(ctx, id))
-		require.NoError(t, p.Execute(ctx, id))
-		s.requireFlashedOnce(t, 3)
+		require.NoError(t, client.Continue(ctx, id))
+		require.NoError(t, client.Execute(ctx, id))
+		site.requireFlashedRuns(t, 3)
 	})
 }
 
@@ -104,15 +117,10 @@ func (waitSpec) JobKind() string { return "wait" }
 func newWaitDefinition() job.Definition[waitSpec, struct{}] {
 	wait := func(ctx context.Context) error {
 		end := time.Now().Add(time.Hour)
-		return lifecycle.Wait(
-			ctx,
-			"the node",
-			time.Second,
-			2*time.Hour,
-			func(ctx context.Context) (bool, string, error) {
-				return !time.Now().Before(end), "it is off", lifecycle.SafePoint(ctx)
-			},
-		)
+		isUp := func(ctx context.Context) (bool, string, error) {
+			return !time.Now().Before(end), "it is off", lifecycle.SafePoint(ctx)
+		}
+		return lifecycle.Wait(ctx, "the node", time.Second, 2*time.Hour, isUp)
 	}
 	plan := func() *lifecycle.Plan {
 		return &lifecycle.Plan{
@@ -121,6 +129,7 @@ func newWaitDefinition() job.Definition[waitSpec, struct{}] {
 			Finally: []lifecycle.Step{{ID: "tidy", Effect: lifecycle.Idempotent, Timeout: 3 * time.Hour, Do: wait}},
 		}
 	}
+
 	return job.Definition[waitSpec, struct{}]{Rollout: func(string, waitSpec, struct{}) (*rollout.Rollout, error) {
 		return &rollout.Rollout{
 			Hosts: []string{"w"},
@@ -134,62 +143,76 @@ func newWaitDefinition() job.Definition[waitSpec, struct{}] {
 
 func TestStopLeavesARunningHostOpen(t *testing.T) {
 	for _, want := range []lifecycle.State{lifecycle.StateDone, lifecycle.StateCanceled} {
-		runWithTestSite(t, func(t *testing.T, ctx context.Context, s *testSite, _ testProcess) {
-			jobs, began := job.New(s.store, job.Define(newWaitDefinition())), time.Now()
-			time.AfterFunc(time.Minute, func() { _ = jobs.Stop(ctx, "j", "Ctrl-C") })
-			require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(jobs.Run(ctx, waitSpec{}, job.WithID("j"))))
-			require.Less(t, time.Since(began), 2*time.Minute)
-			require.Equal(t, lifecycle.StateOpen, s.stateOfRun(t, "j-w"))
+		t.Run(string(want), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				ctx := t.Context()
+				site := newTestSite()
+				jobs := job.New(site.store, job.Define(newWaitDefinition()))
+				began := time.Now()
+				time.AfterFunc(time.Minute, func() { _ = jobs.Stop(ctx, "j", "Ctrl-C") })
 
-			if want == lifecycle.StateDone {
-				require.NoError(t, jobs.Continue(ctx, "j"))
-			} else {
-				require.NoError(t, jobs.Cancel(ctx, "j", "no"))
-			}
-			require.Equal(t, want, lifecycle.StateOf(jobs.Execute(ctx, "j")))
-			require.Equal(t, want, s.stateOfRun(t, "j-w"))
+				require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(jobs.Run(ctx, waitSpec{}, job.WithID("j"))))
+				require.Less(t, time.Since(began), 2*time.Minute)
+				require.Equal(t, lifecycle.StateOpen, site.stateOfRun(t, "j-w"))
+
+				if want == lifecycle.StateDone {
+					require.NoError(t, jobs.Continue(ctx, "j"))
+				} else {
+					require.NoError(t, jobs.Cancel(ctx, "j", "no"))
+				}
+				require.Equal(t, want, lifecycle.StateOf(jobs.Execute(ctx, "j")))
+				require.Equal(t, want, site.stateOfRun(t, "j-w"))
+			})
 		})
 	}
 }
 
 func TestSecondCancelEndsTheWaitOfAnInterruptedJob(t *testing.T) {
 	for cancels, wantWait := range map[int]time.Duration{1: time.Hour, 2: 0} {
-		runWithTestSite(t, func(t *testing.T, ctx context.Context, s *testSite, _ testProcess) {
-			jobs := job.New(s.store, job.Define(newWaitDefinition()))
-			interrupted, stop := context.WithTimeout(ctx, 10*time.Minute)
-			defer stop()
-			time.AfterFunc(time.Minute, func() { _ = jobs.Cancel(ctx, "j", "first") })
-			require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(jobs.Run(interrupted, waitSpec{}, job.WithID("j"))))
-			if cancels == 2 {
-				require.NoError(t, jobs.Cancel(ctx, "j", "second"))
-			}
-			began := time.Now()
-			require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(jobs.Execute(ctx, "j")))
-			require.Equal(t, wantWait, time.Since(began).Truncate(time.Minute), "after %d requests", cancels)
+		t.Run(fmt.Sprint(cancels, " requests"), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				ctx := t.Context()
+				site := newTestSite()
+				jobs := job.New(site.store, job.Define(newWaitDefinition()))
+				interrupted, stop := context.WithTimeout(ctx, 10*time.Minute)
+				defer stop()
+				time.AfterFunc(time.Minute, func() { _ = jobs.Cancel(ctx, "j", "first") })
+				err := jobs.Run(interrupted, waitSpec{}, job.WithID("j"))
+				require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err))
+
+				if cancels == 2 {
+					require.NoError(t, jobs.Cancel(ctx, "j", "second"))
+				}
+				began := time.Now()
+				require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(jobs.Execute(ctx, "j")))
+
+				require.Equal(t, wantWait, time.Since(began).Truncate(time.Minute))
+			})
 		})
 	}
 }
 
 func TestOneObserverSeesJobsOfEveryKind(t *testing.T) {
-	runWithTestSite(t, func(t *testing.T, ctx context.Context, s *testSite, _ testProcess) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx := t.Context()
+		site := newTestSite()
 		var events []string
 		observe := func(e lifecycle.Event) {
-			isShown := e.Type != lifecycle.EventWait && (e.Step == "" || e.Step == "boot")
-			if isShown {
-				events = append(
-					events,
-					fmt.Sprintf("%s %s %s [%s %s %s] %v %s", e.Job, e.Operation, e.Type, e.Run, e.Node,
-						e.Step, e.Duration, string(e.ErrorKind)),
-				)
+			isOtherStep := e.Step != "" && e.Step != "boot"
+			if e.Type != lifecycle.EventWait && !isOtherStep {
+				events = append(events, fmt.Sprintf("%s %s %s [%s %s %s] %v %s",
+					e.Job, e.Operation, e.Type, e.Run, e.Node, e.Step, e.Duration, string(e.ErrorKind)))
 			}
 		}
-		d := s.jobDefinition()
+		d := site.jobDefinition()
 		d.Operation = func(spec flashSpec) string { return "flash-" + spec.Version }
 		d.Options = func() []lifecycle.Option { return []lifecycle.Option{lifecycle.WithObserver(observe)} }
-		jobs := job.New(s.store, job.Define(newWaitDefinition()), job.Define(d))
-		s.broken["a"] = true
+		jobs := job.New(site.store, job.Define(newWaitDefinition()), job.Define(d))
+		site.broken["a"] = true
+
 		require.Error(t, jobs.Run(ctx, flashSpec{Hosts: []string{"a"}, Version: "2"}, job.WithID("f")))
 		require.NoError(t, jobs.Run(ctx, waitSpec{}, job.WithID("j")))
+
 		kind := string(lifecycle.Precondition)
 		require.Equal(t, []string{
 			"f flash-2 job [  ] 0s ",

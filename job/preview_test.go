@@ -14,6 +14,8 @@ import (
 	"github.com/ncnkit/lifecycle/job/rollout"
 )
 
+// A step refuses, and a dead host uses up the limit. Each preview option disables one of the two
+// refusals.
 func TestPreviewReportsTheFirstRefusalThatWasAskedFor(t *testing.T) {
 	closed := errors.New("the gate is closed")
 	var plans atomic.Int64
@@ -33,17 +35,21 @@ func TestPreviewReportsTheFirstRefusalThatWasAskedFor(t *testing.T) {
 	jobs := job.New(nil, job.Define(job.Definition[Greeting, struct{}]{
 		Rollout: func(string, Greeting, struct{}) (*rollout.Rollout, error) { return r, nil },
 	}))
+
 	refusal := func(opts ...job.PreviewOption) error {
 		spec := Greeting{Hosts: r.Hosts}
 		p, err := jobs.Preview(t.Context(), spec, opts...)
 		require.NoError(t, err)
 		require.Equal(t, spec, p.Spec)
-		require.EqualValues(t, 2, plans.Swap(0))
+		require.EqualValues(t, 2, plans.Swap(0), "each host is planned once")
 		return p.Err()
 	}
+
 	require.ErrorContains(t, refusal(), closed.Error())
+
 	blocked := refusal(job.SkipSteps())
 	require.ErrorIs(t, blocked, lifecycle.Precondition)
 	require.ErrorContains(t, blocked, "would not start n1, n2")
+
 	require.NoError(t, refusal(job.SkipSteps(), job.AllowWaiting()))
 }

@@ -38,39 +38,49 @@ func (s *testSite) newServiceWithPlan(newPlan func(host string) *lifecycle.Plan)
 	return job.New(s.store, job.Define(d))
 }
 
+// Each case leaves the job "first" in some state, and then runs an equal request.
 func TestRetryRules(t *testing.T) {
-	sameID, newID := []job.Option{job.WithID("first")}, []job.Option{job.WithID("second")}
-	for _, tt := range []struct {
-		earlier, version string
-		opts             []job.Option
-		jobs, retries    int
-		want             lifecycle.Kind
+	optionsFor := map[string][]job.Option{
+		"no ID":     nil,
+		"same ID":   {job.WithID("first")},
+		"new ID":    {job.WithID("second")},
+		"confirmed": {job.Confirmed()},
+	}
+	tests := []struct {
+		earlier, version      string
+		request               string
+		wantJobs, wantRetries int
+		wantErr               lifecycle.Kind
 	}{
-		{"open", "", sameID, 1, 0, ""},
-		{"open", "", nil, 1, 0, ""},
-		{"open", "", newID, 1, 0, lifecycle.Conflict},
-		{"open, interrupted", "", nil, 1, 0, ""},
-		{"failed", "harmless", sameID, 1, 1, ""},
-		{"failed", "", nil, 1, 1, ""},
-		{"failed", "harmless", nil, 2, 0, ""},
-		{"failed", "", newID, 2, 0, ""},
-		{"failed", "", []job.Option{job.Confirmed()}, 2, 0, ""},
-		{"failed, updated", "", sameID, 1, 0, ""},
-		{"failed, canceled", "", sameID, 1, 0, lifecycle.Canceled},
-		{"failed, canceled", "", nil, 2, 0, ""},
-		{"failed, skipped", "", nil, 2, 0, ""},
-		{"failed, overtaken", "", nil, 3, 0, ""},
-		{"failed, unrelated job", "", nil, 2, 1, ""},
-		{"done", "", sameID, 1, 0, ""},
-		{"done", "", nil, 2, 0, ""},
-		{"done, deleted", "", sameID, 0, 0, lifecycle.Conflict},
-		{"done, pruned", "", sameID, 0, 0, lifecycle.Conflict},
-		{"open, canceled", "", sameID, 1, 0, lifecycle.Canceled},
-		{"open, canceled", "", nil, 2, 0, ""},
-	} {
-		t.Run(tt.earlier, func(t *testing.T) {
+		{earlier: "open", request: "same ID", wantJobs: 1},
+		{earlier: "open", request: "no ID", wantJobs: 1},
+		{earlier: "open", request: "new ID", wantJobs: 1, wantErr: lifecycle.Conflict},
+		{earlier: "open, interrupted", request: "no ID", wantJobs: 1},
+		{earlier: "failed", version: "harmless", request: "same ID", wantJobs: 1, wantRetries: 1},
+		{earlier: "failed", request: "no ID", wantJobs: 1, wantRetries: 1},
+		{earlier: "failed", version: "harmless", request: "no ID", wantJobs: 2},
+		{earlier: "failed", request: "new ID", wantJobs: 2},
+		{earlier: "failed", request: "confirmed", wantJobs: 2},
+		{earlier: "failed, updated", request: "same ID", wantJobs: 1},
+		{earlier: "failed, canceled", request: "same ID", wantJobs: 1, wantErr: lifecycle.Canceled},
+		{earlier: "failed, canceled", request: "no ID", wantJobs: 2},
+		{earlier: "failed, skipped", request: "no ID", wantJobs: 2},
+		{earlier: "failed, overtaken", request: "no ID", wantJobs: 3},
+		{earlier: "failed, unrelated job", request: "no ID", wantJobs: 2, wantRetries: 1},
+		{earlier: "done", request: "same ID", wantJobs: 1},
+		{earlier: "done", request: "no ID", wantJobs: 2},
+		{earlier: "done, deleted", request: "same ID", wantJobs: 0, wantErr: lifecycle.Conflict},
+		{earlier: "done, pruned", request: "same ID", wantJobs: 0, wantErr: lifecycle.Conflict},
+		{earlier: "open, canceled", request: "same ID", wantJobs: 1, wantErr: lifecycle.Canceled},
+		{earlier: "open, canceled", request: "no ID", wantJobs: 2},
+	}
+
+	for _, tt := range tests {
+		t.Run(strings.TrimSpace(tt.earlier+"/"+tt.request+" "+tt.version), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				site, spec, retries := newTestSite(), flashSpec{Hosts: []string{"n1"}, Version: tt.version}, 0
+				site := newTestSite()
+				spec := flashSpec{Hosts: []string{"n1"}, Version: tt.version}
+				retries := 0
 				jobs := site.newErasingService().With(lifecycle.WithObserver(func(e lifecycle.Event) {
 					if e.Type == lifecycle.EventRetry {
 						retries++
@@ -78,13 +88,13 @@ func TestRetryRules(t *testing.T) {
 				}))
 				site.leaveFirstJob(t, jobs, spec, tt.earlier)
 
-				err := jobs.Run(t.Context(), spec, tt.opts...)
+				err := jobs.Run(t.Context(), spec, optionsFor[tt.request]...)
 
-				require.Equal(t, tt.want, lifecycle.KindOf(err), err)
+				require.Equal(t, tt.wantErr, lifecycle.KindOf(err), err)
 				all, err := jobs.List(t.Context(), job.Filter{})
 				require.NoError(t, err)
-				require.Len(t, all, tt.jobs)
-				require.Equal(t, tt.retries, retries)
+				require.Len(t, all, tt.wantJobs)
+				require.Equal(t, tt.wantRetries, retries)
 			})
 		})
 	}
@@ -94,6 +104,7 @@ func TestRetryRules(t *testing.T) {
 func (s *testSite) leaveFirstJob(t *testing.T, jobs *job.Service, spec flashSpec, states string) {
 	ctx := t.Context()
 	id, err := jobs.Submit(ctx, spec, job.WithID("first"))
+
 	for state := range strings.SplitSeq(states, ", ") {
 		switch state {
 		case "failed":
@@ -128,42 +139,49 @@ func (s *testSite) leaveFirstJob(t *testing.T, jobs *job.Service, spec flashSpec
 
 func TestRetryIsRecognizedWithoutAskingTheCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		site, refusal := newTestSite(), error(nil)
+		site := newTestSite()
+		var refusal error
 		d := site.jobDefinition()
 		d.Resolve = func(_ context.Context, spec *flashSpec) (struct{}, error) {
 			spec.Hosts = []string{"n1"}
 			return struct{}{}, refusal
 		}
 		jobs := job.New(site.store, job.Define(d))
+
 		require.NoError(t, jobs.Run(t.Context(), newFlashSpec("alias"), job.WithID("r")))
 		require.NoError(t, jobs.Run(t.Context(), newFlashSpec("other-alias"), job.WithID("r")))
+
 		refusal = lifecycle.Precondition.Errorf("the host has that version")
 		require.NoError(t, jobs.Run(t.Context(), newFlashSpec("alias"), job.WithID("r")))
 		require.ErrorIs(t, jobs.Run(t.Context(), newFlashSpec("n2"), job.WithID("r")), lifecycle.Conflict)
-		site.requireFlashedOnce(t, 1)
+		site.requireFlashedRuns(t, 1)
 	})
 }
 
 func TestJobThatHasChangedAHostIsNoPrecondition(t *testing.T) {
-	for _, changesFirst := range []bool{false, true} {
-		synctest.Test(t, func(t *testing.T) {
-			site := newTestSite()
-			site.unplanned = !changesFirst
-			jobs := site.newErasingService().With(lifecycle.WithObserver(func(e lifecycle.Event) {
-				if e.Type == lifecycle.EventEnd {
-					site.withLock(func() { site.unplanned = true })
+	for name, changesFirst := range map[string]bool{"refused at once": false, "refused after a host": true} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				site := newTestSite()
+				site.failsPlanning = !changesFirst
+				jobs := site.newErasingService().With(lifecycle.WithObserver(func(e lifecycle.Event) {
+					if e.Type == lifecycle.EventEnd {
+						site.withLock(func() { site.failsPlanning = true })
+					}
+				}))
+
+				err := jobs.Run(t.Context(), newFlashSpec("n1", "n2", "n3"), job.WithID("r"))
+
+				status, _ := jobs.Get(t.Context(), "r")
+				for _, err := range []error{err, status.Err(), jobs.Execute(t.Context(), "r")} {
+					if changesFirst {
+						require.Equal(t, lifecycle.Incomplete, lifecycle.KindOf(err))
+						require.NotErrorIs(t, err, lifecycle.Precondition)
+					} else {
+						require.ErrorIs(t, err, lifecycle.Precondition)
+					}
 				}
-			}))
-			err := jobs.Run(t.Context(), newFlashSpec("n1", "n2", "n3"), job.WithID("r"))
-			status, _ := jobs.Get(t.Context(), "r")
-			for _, err := range []error{err, status.Err(), jobs.Execute(t.Context(), "r")} {
-				if changesFirst {
-					require.Equal(t, lifecycle.Incomplete, lifecycle.KindOf(err))
-					require.NotErrorIs(t, err, lifecycle.Precondition)
-				} else {
-					require.ErrorIs(t, err, lifecycle.Precondition)
-				}
-			}
+			})
 		})
 	}
 }
@@ -183,21 +201,26 @@ func (j unreadableRunJournal) Records(ctx context.Context, id string) ([]journal
 
 func TestUnreadableJournalNeitherStartsNorContinuesAJob(t *testing.T) {
 	firstRun := rollout.RunID("first", "n1")
-	for _, tt := range []struct {
+	tests := []struct {
 		earlier, unreadable string
 		opts                []job.Option
 	}{
-		{"open, interrupted", firstRun, nil},
-		{"failed", "first", nil},
-		{"failed, overtaken", rollout.RunID("later", "n1"), nil},
-		{"done, pruned", firstRun, []job.Option{job.WithID("first")}},
-	} {
+		{earlier: "open, interrupted", unreadable: firstRun},
+		{earlier: "failed", unreadable: "first"},
+		{earlier: "failed, overtaken", unreadable: rollout.RunID("later", "n1")},
+		{earlier: "done, pruned", unreadable: firstRun, opts: []job.Option{job.WithID("first")}},
+	}
+
+	for _, tt := range tests {
 		t.Run(tt.earlier, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				site, spec := newTestSite(), newFlashSpec("n1")
+				site := newTestSite()
+				spec := newFlashSpec("n1")
 				site.leaveFirstJob(t, site.newErasingService(), spec, tt.earlier)
 				jobs := job.New(unreadableRunJournal{site.store, tt.unreadable}, job.Define(site.erasingDefinition()))
+
 				id, err := jobs.Submit(t.Context(), spec, tt.opts...)
+
 				require.ErrorIs(t, err, lifecycle.Unavailable)
 				require.Empty(t, id)
 			})
@@ -206,7 +229,7 @@ func TestUnreadableJournalNeitherStartsNorContinuesAJob(t *testing.T) {
 }
 
 func TestOnlyALaterChangeOfItsHostEndsAFailedRequest(t *testing.T) {
-	for name, tt := range map[string]struct {
+	tests := map[string]struct {
 		effect               lifecycle.Effect
 		kind                 string
 		isEarlier, isRetried bool
@@ -215,10 +238,13 @@ func TestOnlyALaterChangeOfItsHostEndsAFailedRequest(t *testing.T) {
 		"an earlier change": {effect: lifecycle.Idempotent, kind: "repair", isEarlier: true, isRetried: true},
 		"a later read":      {effect: lifecycle.Read, kind: "repair", isRetried: true},
 		"a harmless plan":   {effect: lifecycle.Idempotent, kind: "backup", isRetried: true},
-	} {
+	}
+
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				site, spec := newTestSite(), newFlashSpec("n1")
+				site := newTestSite()
+				spec := newFlashSpec("n1")
 				d := site.erasingDefinition()
 				d.HarmlessPlans = []string{"backup"}
 				jobs := job.New(site.store, job.Define(d))
@@ -226,6 +252,7 @@ func TestOnlyALaterChangeOfItsHostEndsAFailedRequest(t *testing.T) {
 				other := site.newServiceWithPlan(func(host string) *lifecycle.Plan {
 					return &lifecycle.Plan{Kind: tt.kind, Target: host, Steps: []lifecycle.Step{step}}
 				})
+
 				if tt.isEarlier {
 					require.NoError(t, other.Run(t.Context(), spec))
 				}
@@ -236,6 +263,7 @@ func TestOnlyALaterChangeOfItsHostEndsAFailedRequest(t *testing.T) {
 				}
 
 				id, err := jobs.Submit(t.Context(), spec)
+
 				require.NoError(t, err)
 				require.Equal(t, tt.isRetried, id == "first")
 			})
@@ -248,7 +276,9 @@ func TestRequestThatEqualsAnUpdatedJobIsARetry(t *testing.T) {
 		site := newTestSite()
 		jobs := site.newErasingService()
 		site.leaveFirstJob(t, jobs, newFlashSpec("n1"), "failed, updated")
+
 		id, err := jobs.Submit(t.Context(), flashSpec{Hosts: []string{"n1"}, Version: "2"})
+
 		require.NoError(t, err)
 		require.Equal(t, "first", id)
 	})
@@ -259,7 +289,9 @@ func TestDifferentRequestDoesNotContinueAFailedJob(t *testing.T) {
 		site := newTestSite()
 		jobs := site.newErasingService()
 		site.leaveFirstJob(t, jobs, newFlashSpec("n1"), "failed")
+
 		id, err := jobs.Submit(t.Context(), newFlashSpec("n2"))
+
 		require.NoError(t, err)
 		require.NotEqual(t, "first", id)
 	})
@@ -267,10 +299,13 @@ func TestDifferentRequestDoesNotContinueAFailedJob(t *testing.T) {
 
 func TestRetryDoesNotContinueAJobThatNeedsAttention(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		site, spec := newTestSite(), newFlashSpec("n1")
+		site := newTestSite()
+		spec := newFlashSpec("n1")
 		site.runUntilStep(t, spec, "prepare", lifecycle.ErrNeedsAttention)
 		jobs := site.newErasingService()
+
 		id, err := jobs.Submit(t.Context(), spec, job.WithID("first"))
+
 		require.NoError(t, err)
 		status, err := jobs.Get(t.Context(), id)
 		require.NoError(t, err)
@@ -280,10 +315,13 @@ func TestRetryDoesNotContinueAJobThatNeedsAttention(t *testing.T) {
 
 func TestSkippedHostsEndARequestThatHasAJobPhase(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		site, spec := newTestSite(), newFlashSpec(rollout.BeforeJob, "n1")
+		site := newTestSite()
+		spec := newFlashSpec(rollout.BeforeJob, "n1")
 		jobs := site.newErasingService()
 		site.leaveFirstJob(t, jobs, spec, "failed, skipped")
+
 		id, err := jobs.Submit(t.Context(), spec)
+
 		require.NoError(t, err)
 		require.NotEqual(t, "first", id)
 	})
@@ -296,26 +334,32 @@ func (otherKindSpec) JobKind() string { return "other" }
 
 func TestEqualSpecOfAnotherKindIsNotARetry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		site, spec := newTestSite(), newFlashSpec("n1")
+		site := newTestSite()
+		spec := newFlashSpec("n1")
 		jobs := job.New(site.store, site.jobKind(), job.Define(job.Definition[otherKindSpec, struct{}]{
 			Rollout: func(id string, spec otherKindSpec, facts struct{}) (*rollout.Rollout, error) {
 				return site.jobDefinition().Rollout(id, spec.flashSpec, facts)
 			},
 		}))
 		site.leaveFirstJob(t, jobs, spec, "failed")
+
 		_, err := jobs.Submit(t.Context(), otherKindSpec{spec}, job.WithID("first"))
+
 		require.ErrorIs(t, err, lifecycle.Conflict)
 	})
 }
 
 func TestRetryDoesNotReopenAJobThatAParallelRetryHasLeftToAnOperator(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		site, spec := newTestSite(), newFlashSpec("n1")
-		site.unplanned = true
+		site := newTestSite()
+		spec := newFlashSpec("n1")
+		site.failsPlanning = true
 		site.leaveFirstJob(t, site.newErasingService(), spec, "failed")
 		parallelRetry := func() { site.runUntilStep(t, spec, "prepare", lifecycle.ErrNeedsAttention) }
 		jobs := job.New(&hookedJournal{Journal: site.store, afterRecords: parallelRetry}, site.jobKind())
+
 		id, err := jobs.Submit(t.Context(), spec, job.WithID("first"))
+
 		require.NoError(t, err)
 		status, err := jobs.Get(t.Context(), id)
 		require.NoError(t, err)
@@ -344,15 +388,19 @@ func (s *testSite) runUntilStep(t *testing.T, spec flashSpec, step string, err e
 		}
 		return p
 	})
+
 	return lifecycle.StateOf(jobs.Run(ctx, spec, job.WithID("first")))
 }
 
 func TestErrorStaysTemporaryOnlyIfARetryIsSafe(t *testing.T) {
 	const fault = lifecycle.Denied
-	erases, harmless := newFlashSpec("n1"), flashSpec{Hosts: []string{"n1", "n2"}, Version: "harmless"}
-	halfDone, afterPhase := newFlashSpec("n0", "n1"), newFlashSpec(rollout.BeforeJob, "n1")
-	id, run := []job.Option{job.WithID("first")}, rollout.RunID("first", "n1")
-	for name, tt := range map[string]struct {
+	erases := newFlashSpec("n1")
+	harmless := flashSpec{Hosts: []string{"n1", "n2"}, Version: "harmless"}
+	halfDone := newFlashSpec("n0", "n1")
+	afterPhase := newFlashSpec(rollout.BeforeJob, "n1")
+	id := []job.Option{job.WithID("first")}
+	run := rollout.RunID("first", "n1")
+	tests := map[string]struct {
 		spec       flashSpec
 		opts       []job.Option
 		step       string
@@ -374,14 +422,18 @@ func TestErrorStaysTemporaryOnlyIfARetryIsSafe(t *testing.T) {
 		"unreadable failed job":              {spec: harmless, step: "boot", err: fault, unreadable: "first"},
 		"unreadable open job":                {spec: harmless, step: "prepare", unreadable: "first", isSafe: true},
 		"the run is unreadable":              {spec: harmless, step: "prepare", err: fault, unreadable: run},
-	} {
+	}
+
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				site := newTestSite()
 				state := site.runUntilStep(t, tt.spec, tt.step, tt.err)
 				ended := &lifecycle.StateError{Run: "first", State: state, Err: lifecycle.Timeout}
 				jobs := job.New(unreadableRunJournal{site.store, tt.unreadable}, job.Define(site.erasingDefinition()))
+
 				err := jobs.ForbidUnsafeRetry(t.Context(), ended, tt.spec, tt.opts...)
+
 				require.Equal(t, tt.isSafe, lifecycle.KindOf(err).Temporary(), "%v", err)
 			})
 		})

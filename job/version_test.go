@@ -37,6 +37,7 @@ func newVersion(j journal.Journal, steps string, do func(id string)) *job.Servic
 	restore := func(ctx context.Context, _ string, _, _ json.RawMessage) (*lifecycle.Plan, error) {
 		return plan(ctx, "")
 	}
+
 	return job.New(j, job.Define(job.Definition[flashSpec, struct{}]{
 		Rollout: func(_ string, spec flashSpec, _ struct{}) (*rollout.Rollout, error) {
 			return &rollout.Rollout{Hosts: spec.Hosts, Plan: plan, Planner: restore}, nil
@@ -44,44 +45,48 @@ func newVersion(j journal.Journal, steps string, do func(id string)) *job.Servic
 	}))
 }
 
+// A program with the steps "a b undo" crashes after "a", and a version with other steps takes over.
 func TestOwnKindGoesOnWithOtherSteps(t *testing.T) {
-	for _, tt := range []struct {
+	tests := []struct {
 		steps, ran string
 		state      job.HostState
 	}{
-		{"a new b undo", "a undo new b undo", job.HostDone},
-		{"a b new undo", "a undo b new undo", job.HostDone},
-		{"new a b undo", "a undo b undo", job.HostDone},
-		{"renamed b undo", "a undo", job.HostFailed},
-		{"a b", "a", job.HostNeedsAttention},
-	} {
-		synctest.Test(t, func(t *testing.T) {
-			j, ran := journal.NewMemory(), []string{}
-			note := func(id string) { ran = append(ran, id) }
-			ctx, crash := context.WithCancel(t.Context())
-			defer crash()
-			first := newVersion(j, "a b undo", note).With(lifecycle.WithObserver(func(e lifecycle.Event) {
-				if e.Type == lifecycle.EventResult {
-					crash()
+		{steps: "a new b undo", ran: "a undo new b undo", state: job.HostDone},
+		{steps: "a b new undo", ran: "a undo b new undo", state: job.HostDone},
+		{steps: "new a b undo", ran: "a undo b undo", state: job.HostDone},
+		{steps: "renamed b undo", ran: "a undo", state: job.HostFailed},
+		{steps: "a b", ran: "a", state: job.HostNeedsAttention},
+	}
+
+	for _, tt := range tests {
+		t.Run(tt.steps, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				j := journal.NewMemory()
+				ran := []string{}
+				record := func(id string) { ran = append(ran, id) }
+				ctx, crash := context.WithCancel(t.Context())
+				defer crash()
+				first := newVersion(j, "a b undo", record).With(lifecycle.WithObserver(func(e lifecycle.Event) {
+					if e.Type == lifecycle.EventResult {
+						crash()
+					}
+				}))
+				require.Error(t, first.Run(ctx, newFlashSpec("n1"), job.WithID("j")))
+
+				second := newVersion(j, tt.steps, record)
+				err := second.Execute(t.Context(), "j")
+
+				status, _ := second.Get(t.Context(), "j")
+				require.Equal(t, tt.state, status.Hosts[0].State, "%v", err)
+				require.Equal(t, strings.Fields(tt.ran), ran)
+
+				if err != nil {
+					retryErr := second.Run(t.Context(), newFlashSpec("n1"), job.WithID("j"))
+					require.ErrorIs(t, retryErr, lifecycle.ErrNeedsAttention)
+					require.NoError(t, second.Continue(t.Context(), "j"))
 				}
-			}))
-			require.Error(t, first.Run(ctx, newFlashSpec("n1"), job.WithID("j")))
-
-			second := newVersion(j, tt.steps, note)
-			err := second.Execute(t.Context(), "j")
-
-			status, _ := second.Get(t.Context(), "j")
-			require.Equal(t, tt.state, status.Hosts[0].State, "%s: %v", tt.steps, err)
-			require.Equal(t, strings.Fields(tt.ran), ran, tt.steps)
-			if err != nil {
-				require.ErrorIs(
-					t,
-					second.Run(t.Context(), newFlashSpec("n1"), job.WithID("j")),
-					lifecycle.ErrNeedsAttention,
-				)
-				require.NoError(t, second.Continue(t.Context(), "j"))
-			}
-			require.NoError(t, second.Run(t.Context(), newFlashSpec("n1"), job.WithID("j")), tt.steps)
+				require.NoError(t, second.Run(t.Context(), newFlashSpec("n1"), job.WithID("j")))
+			})
 		})
 	}
 }

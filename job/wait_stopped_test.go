@@ -13,9 +13,10 @@ import (
 
 func TestWaitStoppedWaitsForTheRunningStep(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, ctx := newTestSite(), t.Context()
-		server := job.New(s.store.Process("server"), job.Define(s.jobDefinition()))
-		operator := job.New(s.store.Process("operator"))
+		ctx := t.Context()
+		site := newTestSite()
+		server := job.New(site.store.Process("server"), job.Define(site.jobDefinition()))
+		operator := job.New(site.store.Process("operator"))
 		id, err := server.Submit(ctx, newFlashSpec("w1", "w2", "w3"))
 		require.NoError(t, err)
 		require.ErrorIs(t, operator.WaitStopped(ctx, id), lifecycle.Precondition)
@@ -29,7 +30,9 @@ func TestWaitStoppedWaitsForTheRunningStep(t *testing.T) {
 		require.NoError(t, operator.Stop(ctx, id, "wrong rack"))
 		before, err := operator.Get(ctx, id, job.WithSteps)
 		require.NoError(t, err)
+
 		require.NoError(t, operator.WaitStopped(ctx, id))
+
 		require.GreaterOrEqual(t, time.Since(began), 5*time.Minute, "the boot of w1 has ended")
 		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(<-executed))
 		after, err := operator.Get(ctx, id, job.WithSteps)
