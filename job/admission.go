@@ -78,6 +78,7 @@ func readOpenJobsAndRuns(ctx context.Context, j journal.Journal, except ...strin
 	if err != nil {
 		return w, err
 	}
+
 	for _, head := range heads {
 		if slices.Contains(except, head.Run) {
 			continue
@@ -86,6 +87,7 @@ func readOpenJobsAndRuns(ctx context.Context, j journal.Journal, except ...strin
 			w.runs = append(w.runs, head)
 			continue
 		}
+
 		s, err := scheduler.Load(ctx, j, head.Run)
 		switch {
 		case err == nil && s.State == lifecycle.StateOpen:

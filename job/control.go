@@ -201,6 +201,7 @@ func (s *Service) buildUpdatedRollout(
 	case old.State == lifecycle.StateDone:
 		return nil, lifecycle.Precondition.Errorf("job %s is done; submit a new one", id)
 	}
+
 	// Check the new spec against the old facts. New facts would omit whatever this program is
 	// missing, but the new spec may waive it.
 	updated := old
@@ -208,6 +209,7 @@ func (s *Service) buildUpdatedRollout(
 	if _, err := s.restoreRunnableRollout(updated); err != nil {
 		return nil, err
 	}
+
 	req.previewer = v
 	req.replaces = new(statusFromRollout(old))
 	return s.buildRolloutForRequest(ctx, req)

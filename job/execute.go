@@ -163,6 +163,7 @@ func (s *Service) newCancelOnlyRollout(
 			"start a program that runs jobs of the kind %q: %w", j.Run, strings.Join(unfinished, ", "),
 			j.Job.Kind, cause)
 	}
+
 	refuse := func(context.Context, string) (*lifecycle.Plan, error) { return nil, cause }
 	refusing := rollout.Rollout{Plan: refuse, PollInterval: s.PollInterval}
 	return &scheduler.Rollout{Rollout: refusing, ID: j.Run, Job: j.Job}, nil

@@ -135,8 +135,18 @@ type Kind struct {
 // release before v1.
 func Define[S Spec, F any](d Definition[S, F]) Kind {
 	var zero S
-	k := Kind{name: zero.JobKind(), cleanUp: d.CleanUp, newID: d.NewID, options: d.Options, journal: d.Journal}
-	k.needsJournal = d.NeedsJournal
+	k := Kind{
+		name:          zero.JobKind(),
+		cleanUp:       d.CleanUp,
+		newID:         d.NewID,
+		options:       d.Options,
+		journal:       d.Journal,
+		needsJournal:  d.NeedsJournal,
+		erases:        d.callErases,
+		harmlessPlans: d.HarmlessPlans,
+		jobsToPause:   d.callJobsToPause,
+	}
+
 	k.resolve = func(ctx context.Context, req submitRequest) (j scheduler.Job, err error) {
 		err = guard.Call("Resolve", func() error {
 			j, err = d.resolveSpec(ctx, req)
@@ -144,6 +154,7 @@ func Define[S Spec, F any](d Definition[S, F]) Kind {
 		})
 		return j, err
 	}
+
 	k.build = func(id string, j scheduler.Job) (r *scheduler.Rollout, err error) {
 		err = guard.Call("Rollout", func() error {
 			r, err = d.buildRollout(id, j)
@@ -151,6 +162,7 @@ func Define[S Spec, F any](d Definition[S, F]) Kind {
 		})
 		return r, err
 	}
+
 	k.checkCanExecute = func(j scheduler.Job) error {
 		spec, facts, err := decodeJob[S, F](j)
 		if err != nil {
@@ -161,6 +173,7 @@ func Define[S Spec, F any](d Definition[S, F]) Kind {
 		}
 		return guard.Call("CheckCanExecute", func() error { return d.CheckCanExecute(spec, facts) })
 	}
+
 	k.advise = func(ctx context.Context, s Status, detail Detail) []Advice {
 		advise := d.Advise
 		if detail == WithOverview {
@@ -175,6 +188,7 @@ func Define[S Spec, F any](d Definition[S, F]) Kind {
 		}
 		return s.Advice
 	}
+
 	k.image = func(text json.RawMessage) (image string) {
 		if spec, err := decodeStrictJSON[S](text); err == nil && d.Image != nil {
 			_ = guard.Call("Image", func() error { // after a panic, the job is shown without its image
@@ -184,7 +198,7 @@ func Define[S Spec, F any](d Definition[S, F]) Kind {
 		}
 		return image
 	}
-	k.erases, k.harmlessPlans, k.jobsToPause = d.callErases, d.HarmlessPlans, d.callJobsToPause
+
 	if d.IsTooLateToJoin != nil {
 		k.isTooLateToJoin = func(run journal.Status) bool { return isTrueOrPanics(d.IsTooLateToJoin, run) }
 	}
@@ -269,6 +283,7 @@ func (d Definition[S, F]) buildRollout(id string, j scheduler.Job) (*scheduler.R
 	if d.Rollout == nil {
 		return nil, lifecycle.Invalid.Errorf("the kind %q has no Rollout function; set it", j.Kind)
 	}
+
 	// Decode leniently, so that a job with unknown fields can still be canceled. checkCanExecute
 	// keeps such a job from running.
 	spec, badSpec := decodeJSON[S](json.NewDecoder(bytes.NewReader(j.Args)))
@@ -276,6 +291,7 @@ func (d Definition[S, F]) buildRollout(id string, j scheduler.Job) (*scheduler.R
 	if err := cmp.Or(badSpec, badFacts); err != nil {
 		return nil, err
 	}
+
 	j.DefersClaimedHosts = d.DefersClaimedHosts != nil && d.DefersClaimedHosts(spec)
 	r, err := d.Rollout(id, spec, facts)
 	switch {

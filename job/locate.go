@@ -109,6 +109,7 @@ func (s *Service) findJobHoldingHost(ctx context.Context, host string) (string, 
 	if err != nil {
 		return "", err
 	}
+
 	hasDisrupted := func(step journal.StepStatus) bool {
 		return step.Disrupts && step.Outcome != lifecycle.OutcomeRefused && !step.Time.IsZero()
 	}
@@ -119,6 +120,7 @@ func (s *Service) findJobHoldingHost(ctx context.Context, host string) (string, 
 		if head.State == lifecycle.StateDone {
 			return "", nil
 		}
+
 		run, err := journal.ReadStatus(ctx, s.journal, head.Run)
 		if ignoreNotFound(err) != nil {
 			return "", err

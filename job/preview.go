@@ -208,10 +208,12 @@ func (pv *previewer) admitRollout(ctx context.Context, spec Spec) (*scheduler.Ro
 	if err := r.Check(); err != nil {
 		return nil, err
 	}
+
 	pv.pauses, err = s.listJobsToPause(ctx, r.Job)
 	if err != nil {
 		return nil, err
 	}
+
 	work, err := readOpenJobsAndRuns(ctx, s.journal)
 	req.spec = r.Job.Args
 	if err != nil {
@@ -220,6 +222,7 @@ func (pv *previewer) admitRollout(ctx context.Context, spec Spec) (*scheduler.Ro
 	if work.findEqualJob(req) != nil {
 		return r, nil
 	}
+
 	claimed, err := work.checkNewJob(ctx, r, s.runConfig().Now())
 	if len(claimed) > 0 {
 		r.Deferred = claimed
@@ -311,13 +314,17 @@ func (pv *previewer) dryRunPlan(ctx context.Context, name string, plan *lifecycl
 			return err
 		})
 	}
+
 	if refusal != nil {
 		refusal = lifecycle.Wrap(refusal, name)
-		h.State, h.ErrorKind, h.Message = HostRefused, lifecycle.KindOf(refusal), lifecycle.CauseText(refusal)
+		h.State = HostRefused
+		h.ErrorKind = lifecycle.KindOf(refusal)
+		h.Message = lifecycle.CauseText(refusal)
 		h.Causes = journal.CausesOf(refusal)
 	} else if i := slices.IndexFunc(previews, func(f engine.StepPreview) bool { return f.Err != nil }); i >= 0 {
 		h.Causes = journal.CausesOf(previews[i].Err)
 	}
+
 	h.Steps = slices.Grow(h.Steps, len(previews))
 	for _, f := range previews {
 		h.Steps = append(h.Steps, journal.StepStatus{

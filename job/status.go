@@ -151,11 +151,13 @@ func (s Status) Err() error {
 			return &lifecycle.Error{Host: h.Name, Kind: s.kindOfRequest(h.ErrorKind), Err: cause}
 		}
 	}
+
 	for _, h := range s.Hosts {
 		if err := h.findRefusedStep(); err != nil {
 			return err
 		}
 	}
+
 	if s.State == lifecycle.StateOpen || s.State == lifecycle.StateDone {
 		return nil
 	}

@@ -264,6 +264,7 @@ func (s *Service) admitNewJob(
 	if err := s.checkSameJournal(ctx, kind); err != nil {
 		return "", nil, err
 	}
+
 	req.spec = r.Job.Args
 	earlier, err = s.findEarlierJob(ctx, kind, req)
 	if err != nil {
@@ -272,6 +273,7 @@ func (s *Service) admitNewJob(
 	if earlier != nil {
 		return "", earlier, nil
 	}
+
 	if req.id != "" {
 		if err := s.checkIDIsNew(ctx, req.id, r.Hosts); err != nil {
 			return "", nil, err

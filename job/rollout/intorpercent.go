@@ -60,14 +60,17 @@ func ParseIntOrPercent(text string) (IntOrPercent, error) {
 	if text == "" {
 		return a, nil
 	}
+
 	for part := range strings.SplitSeq(text, ",") {
 		field := &a.Count
 		number, isShare := strings.CutSuffix(part, "%")
 		if isShare {
 			field = &a.Percent
 		}
+
 		n, err := strconv.ParseUint(number, 10, 31)
-		if err != nil || *field != 0 {
+		isValid := err == nil && *field == 0 // each kind of number may occur only once
+		if !isValid {
 			return IntOrPercent{}, lifecycle.Invalid.Errorf("%q is not a number of nodes: use 3, 25%% or 3,25%%",
 				text)
 		}

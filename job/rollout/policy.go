@@ -121,6 +121,7 @@ func (p Policy) validate() error {
 			return lifecycle.Invalid.Errorf("MaxByGroup of %q is negative", group)
 		}
 	}
+
 	for what, a := range map[string]IntOrPercent{
 		"MaxUnavailable": p.MaxUnavailable, "Waves.Size": p.Waves.Size, "Budget.Total": p.Budget.Total,
 	} {
@@ -128,6 +129,7 @@ func (p Policy) validate() error {
 			return err
 		}
 	}
+
 	if !p.NotAfter.IsZero() && !p.NotAfter.After(p.NotBefore) {
 		return lifecycle.Invalid.Errorf("NotAfter is not later than NotBefore, so no node could start")
 	}
