@@ -13,82 +13,145 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-func TestCredentialsFile(t *testing.T) {
-	path := filepath.Join(t.TempDir(), "credentials.json")
-	write := func(mode os.FileMode, text string) {
-		tmp := path + ".new"
-		require.NoError(t, os.WriteFile(tmp, []byte(text), 0o600))
-		require.NoError(t, os.Chmod(tmp, mode))
-		require.NoError(t, os.Rename(tmp, path))
-	}
-	file := lifecycle.NewCredentialsFile(path)
-	ask := func(name string) (lifecycle.Credential, error) { return file.Credential(t.Context(), name) }
-
-	_, err := ask("a")
-	require.ErrorIs(t, err, lifecycle.NotFound)
-	write(0o600, `{"a":{"username":"u","password":"p1"},"b":{"username":"u"},"c":null}`)
-	cred, err := ask("a")
-	require.NoError(t, err)
-	require.Equal(t, lifecycle.Credential{Username: "u", Password: lifecycle.NewSecret("p1")}, cred)
-	for _, name := range []string{"b", "c", "d", ""} {
-		_, err := ask(name)
-		require.ErrorIs(t, err, lifecycle.NotFound, name)
-	}
-	write(0o400, `{"a":{"username":"u","password":"p2"}}`)
-	cred, err = ask("a")
-	require.NoError(t, err)
-	require.Equal(t, "p2", cred.Password.Reveal(), "it rotates")
-
-	for _, mode := range []os.FileMode{0o640, 0o604, 0o620, 0o601, 0o644} {
-		write(mode, `{"a":{"username":"u","password":"canary"}}`)
-		_, err = ask("a")
-		require.Equal(t, lifecycle.Precondition, lifecycle.KindOf(err), "%o", mode)
-		require.ErrorContains(t, err, "chmod 600")
-	}
-	for _, text := range []string{
-		`{"a":"canary"}`, `{"a":{"password":7777}}`, `canary`, `{"a":{"password":"canary`, `[]`, "",
-	} {
-		write(0o600, text)
-		_, err = ask("a")
-		require.Equal(t, lifecycle.Invalid, lifecycle.KindOf(err), text)
-		require.NotContains(t, err.Error(), "canary")
-		require.NotContains(t, err.Error(), "7777")
-	}
-	write(0o600, strings.Repeat(" ", 2<<20))
-	_, err = ask("a")
-	require.ErrorIs(t, err, lifecycle.Invalid)
-	_, err = lifecycle.NewCredentialsFile(t.TempDir()).Credential(t.Context(), "a")
-	require.ErrorIs(t, err, lifecycle.Precondition)
-	ctx, cancel := context.WithCancel(t.Context())
-	cancel()
-	_, err = file.Credential(ctx, "a")
-	require.ErrorIs(t, err, lifecycle.Canceled)
+// replaceFile replaces a file atomically, as a tool that rotates secrets would.
+func replaceFile(t *testing.T, path string, mode os.FileMode, text string) {
+	t.Helper()
+	tmp := path + ".new"
+	require.NoError(t, os.WriteFile(tmp, []byte(text), 0o600))
+	require.NoError(t, os.Chmod(tmp, mode))
+	require.NoError(t, os.Rename(tmp, path))
 }
 
-func TestTokenFile(t *testing.T) {
-	path := filepath.Join(t.TempDir(), "token")
-	file := lifecycle.NewTokenFile(path)
-	_, err := file.Token(t.Context(), false)
-	require.ErrorIs(t, err, lifecycle.NotFound)
-	for _, tt := range []struct {
-		text, want string
-	}{
-		{"one", "one"}, {"two\n", "two"}, {" three \r\n", "three"}, {"", ""}, {" \n", ""}, {"canary canary", ""},
-		{"canary\ncanary", ""},
-		{"canary\x00", ""}, {"canäry", ""}, {strings.Repeat("canary", 1<<15), ""},
-	} {
-		require.NoError(t, os.WriteFile(path, []byte(tt.text), 0o644))
-		token, err := file.Token(t.Context(), false)
-		require.Equal(t, tt.want, token.Reveal())
-		if tt.want == "" {
-			require.Equal(t, lifecycle.Invalid, lifecycle.KindOf(err), "%.20q", tt.text)
-			require.NotContains(t, fmt.Sprintf("%v %#v", err, err), "canary")
-		}
-	}
-	_, err = lifecycle.NewTokenFile(t.TempDir()).Token(t.Context(), false)
-	require.ErrorIs(t, err, lifecycle.Precondition)
+func canceledContext(t *testing.T) context.Context {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	_, err = file.Token(ctx, false)
-	require.ErrorIs(t, err, lifecycle.Canceled)
+	return ctx
+}
+
+// The subtests share one reader, which must notice each change of the file.
+func TestCredentialsFile(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "credentials.json")
+	file := lifecycle.NewCredentialsFile(path)
+
+	t.Run("missing file", func(t *testing.T) {
+		_, err := file.Credential(t.Context(), "a")
+		require.ErrorIs(t, err, lifecycle.NotFound)
+	})
+
+	t.Run("only complete entries are found", func(t *testing.T) {
+		replaceFile(t, path, 0o600, `{"a":{"username":"u","password":"p1"},"b":{"username":"u"},"c":null}`)
+
+		cred, err := file.Credential(t.Context(), "a")
+		require.NoError(t, err)
+		require.Equal(t, lifecycle.Credential{Username: "u", Password: lifecycle.NewSecret("p1")}, cred)
+
+		for _, name := range []string{"b", "c", "d", ""} {
+			_, err := file.Credential(t.Context(), name)
+			require.ErrorIs(t, err, lifecycle.NotFound, name)
+		}
+	})
+
+	t.Run("rotated password", func(t *testing.T) {
+		replaceFile(t, path, 0o400, `{"a":{"username":"u","password":"p2"}}`)
+
+		cred, err := file.Credential(t.Context(), "a")
+
+		require.NoError(t, err)
+		require.Equal(t, "p2", cred.Password.Reveal())
+	})
+
+	for _, mode := range []os.FileMode{0o640, 0o604, 0o620, 0o601, 0o644} {
+		t.Run("unsafe mode "+mode.String(), func(t *testing.T) {
+			replaceFile(t, path, mode, `{"a":{"username":"u","password":"canary"}}`)
+
+			_, err := file.Credential(t.Context(), "a")
+
+			require.Equal(t, lifecycle.Precondition, lifecycle.KindOf(err))
+			require.ErrorContains(t, err, "chmod 600")
+		})
+	}
+
+	// An error must not quote the file, because any part of it may be a password.
+	malformed := map[string]string{
+		"entry is a string":    `{"a":"canary"}`,
+		"password is a number": `{"a":{"password":7777}}`,
+		"not JSON":             `canary`,
+		"truncated":            `{"a":{"password":"canary`,
+		"list":                 `[]`,
+		"empty":                "",
+		"too large":            strings.Repeat(" ", 2<<20),
+	}
+	for name, text := range malformed {
+		t.Run(name, func(t *testing.T) {
+			replaceFile(t, path, 0o600, text)
+
+			_, err := file.Credential(t.Context(), "a")
+
+			require.Equal(t, lifecycle.Invalid, lifecycle.KindOf(err))
+			message := strings.ReplaceAll(err.Error(), path, "") // the path has random digits
+			require.NotContains(t, message, "canary")
+			require.NotContains(t, message, "7777")
+		})
+	}
+
+	t.Run("directory", func(t *testing.T) {
+		_, err := lifecycle.NewCredentialsFile(t.TempDir()).Credential(t.Context(), "a")
+		require.ErrorIs(t, err, lifecycle.Precondition)
+	})
+
+	t.Run("canceled", func(t *testing.T) {
+		_, err := file.Credential(canceledContext(t), "a")
+		require.ErrorIs(t, err, lifecycle.Canceled)
+	})
+}
+
+// The subtests share one reader, which must notice each change without a request to refresh.
+func TestTokenFile(t *testing.T) {
+	const fresh = false
+	path := filepath.Join(t.TempDir(), "token")
+	file := lifecycle.NewTokenFile(path)
+
+	t.Run("missing file", func(t *testing.T) {
+		_, err := file.Token(t.Context(), fresh)
+		require.ErrorIs(t, err, lifecycle.NotFound)
+	})
+
+	tests := []struct {
+		name, text string
+		want       string // empty if the file is invalid
+	}{
+		{name: "plain", text: "one", want: "one"},
+		{name: "final newline", text: "two\n", want: "two"},
+		{name: "surrounding space", text: " three \r\n", want: "three"},
+		{name: "empty", text: ""},
+		{name: "only space", text: " \n"},
+		{name: "two words", text: "canary canary"},
+		{name: "two lines", text: "canary\ncanary"},
+		{name: "NUL byte", text: "canary\x00"},
+		{name: "not ASCII", text: "canäry"},
+		{name: "too large", text: strings.Repeat("canary", 1<<15)},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			require.NoError(t, os.WriteFile(path, []byte(tt.text), 0o644))
+
+			token, err := file.Token(t.Context(), fresh)
+
+			require.Equal(t, tt.want, token.Reveal())
+			if tt.want == "" {
+				require.Equal(t, lifecycle.Invalid, lifecycle.KindOf(err))
+				require.NotContains(t, fmt.Sprintf("%v %#v", err, err), "canary")
+			}
+		})
+	}
+
+	t.Run("directory", func(t *testing.T) {
+		_, err := lifecycle.NewTokenFile(t.TempDir()).Token(t.Context(), fresh)
+		require.ErrorIs(t, err, lifecycle.Precondition)
+	})
+
+	t.Run("canceled", func(t *testing.T) {
+		_, err := file.Token(canceledContext(t), fresh)
+		require.ErrorIs(t, err, lifecycle.Canceled)
+	})
 }

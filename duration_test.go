@@ -16,14 +16,26 @@ func TestDurationIsAStringInJSON(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, `"1h30m0s"`, string(text))
 
-	var got lifecycle.Duration
-	for _, text := range []string{`"90m"`, `"1h30m0s"`, `null`} {
-		require.NoError(t, json.Unmarshal([]byte(text), &got))
-		require.Equal(t, want, got, text)
+	for _, text := range []string{`"90m"`, `"1h30m0s"`} {
+		t.Run("accepts "+text, func(t *testing.T) {
+			var got lifecycle.Duration
+			require.NoError(t, json.Unmarshal([]byte(text), &got))
+			require.Equal(t, want, got)
+		})
 	}
+
+	t.Run("null keeps the value", func(t *testing.T) {
+		got := want
+		require.NoError(t, json.Unmarshal([]byte(`null`), &got))
+		require.Equal(t, want, got)
+	})
+
 	for _, text := range []string{`30`, `0`, `"30"`, `""`, `"soon"`, `true`} {
-		err := json.Unmarshal([]byte(text), &got)
-		require.ErrorIs(t, err, lifecycle.Invalid, text)
-		require.ErrorContains(t, err, text+" is not a duration")
+		t.Run("rejects "+text, func(t *testing.T) {
+			err := json.Unmarshal([]byte(text), new(lifecycle.Duration))
+
+			require.ErrorIs(t, err, lifecycle.Invalid)
+			require.ErrorContains(t, err, text+" is not a duration")
+		})
 	}
 }

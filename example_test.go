@@ -25,6 +25,7 @@ func ExampleStep() {
 			return nil
 		},
 	}
+
 	fmt.Println(step.ID, "is", step.Effect)
 	// Output: set-clock is idempotent
 }
@@ -36,6 +37,7 @@ func ExampleWait() {
 		pods--
 		return pods == 0, fmt.Sprint(pods, " pods are running"), nil
 	}
+
 	err := lifecycle.Wait(context.Background(), "the pods to end", time.Millisecond, time.Minute, hasNoPods)
 	fmt.Println(pods, err)
 	// Output: 0 <nil>
@@ -44,6 +46,7 @@ func ExampleWait() {
 // Programs handle an error by its kind; the message is for operators.
 func ExampleError() {
 	err := lifecycle.Wrap(lifecycle.NotFound.Errorf("the inventory has no such node; check its spelling"), "ncn-w009")
+
 	fmt.Println(errors.Is(err, lifecycle.NotFound), lifecycle.KindOf(err).HTTPStatus())
 	fmt.Println(err)
 	// Output:
@@ -74,17 +77,23 @@ func Example_reboot() {
 	// refused: not found
 }
 
+// A credentials file maps names to logins, and must be accessible only to its owner.
 func ExampleNewCredentialsFile() {
 	path := filepath.Join(os.TempDir(), fmt.Sprintf("credentials-%d.json", os.Getpid()))
 	defer os.Remove(path)
 	_ = os.WriteFile(path, []byte(`{"bmc/x3000c0s7b0":{"username":"root","password":"secret"}}`), 0o600)
+
 	cred, err := lifecycle.NewCredentialsFile(path).Credential(context.Background(), "bmc/x3000c0s7b0")
 	fmt.Println(cred.Username, cred.Password, err)
 	// Output: root [redacted] <nil>
 }
 
+// The file is not read until a token is needed.
 func ExampleNewTokenFile() {
-	_, err := lifecycle.NewTokenFile("/nowhere/token").Token(context.Background(), false)
+	tokens := lifecycle.NewTokenFile("/nowhere/token")
+
+	const fresh = false
+	_, err := tokens.Token(context.Background(), fresh)
 	fmt.Println(lifecycle.KindOf(err))
 	// Output: not found
 }
