@@ -30,6 +30,7 @@ func (t *tokenFile) readToken(ctx context.Context) (none Secret, err error) {
 	if err := ctx.Err(); err != nil {
 		return none, err
 	}
+
 	info, err := os.Stat(t.path)
 	if err != nil {
 		return none, classifyFileError(err)
@@ -37,6 +38,7 @@ func (t *tokenFile) readToken(ctx context.Context) (none Secret, err error) {
 	if !info.Mode().IsRegular() { // opening a pipe would block
 		return none, Precondition.Errorf("%s is not a regular file", t.path)
 	}
+
 	f, err := os.Open(t.path)
 	if err != nil {
 		return none, classifyFileError(err)
@@ -46,11 +48,11 @@ func (t *tokenFile) readToken(ctx context.Context) (none Secret, err error) {
 	if err != nil {
 		return none, classifyFileError(err)
 	}
+
 	token := bytes.TrimSpace(text)
-	if len(token) == 0 || len(text) > maxTokenBytes ||
-		bytes.ContainsFunc(token, func(r rune) bool { return r <= ' ' || r > '~' }) {
-		return none, Invalid.Errorf("%s does not contain exactly one token: correct the path or the file",
-			t.path)
+	isOneWord := len(token) > 0 && !bytes.ContainsFunc(token, func(r rune) bool { return r <= ' ' || r > '~' })
+	if !isOneWord || len(text) > maxTokenBytes {
+		return none, Invalid.Errorf("%s does not contain exactly one token: correct the path or the file", t.path)
 	}
 	return NewSecret(string(token)), nil
 }

@@ -68,6 +68,7 @@ func (e Event) String() string {
 	if e.Step != "" {
 		texts[0] += fmt.Sprintf(" %d/%d %s", e.Index, e.Total, e.Step)
 	}
+
 	switch e.Type {
 	case EventPause:
 		texts = append(texts, e.Operation+" is paused")
@@ -89,6 +90,7 @@ func (e Event) String() string {
 	case EventJobEnd:
 		texts = append(texts, e.Operation+" ended", string(e.State))
 	}
+
 	for _, text := range []string{e.Summary, string(e.Outcome), e.Detail} {
 		if text != "" {
 			texts = append(texts, text)

@@ -47,6 +47,7 @@ func expandHostPattern(pattern string, limit int) ([]string, error) {
 	if pattern == "" || len(pattern) > 4096 {
 		return nil, fmt.Errorf("a name has %d characters: must have 1 to 4096", len(pattern))
 	}
+
 	names := []string{""}
 	for rest := pattern; rest != ""; {
 		text, after, opened := strings.Cut(rest, "[")
@@ -54,6 +55,7 @@ func expandHostPattern(pattern string, limit int) ([]string, error) {
 		if opened != closed || strings.Contains(text, "]") {
 			return nil, fmt.Errorf("the brackets of %.80q do not match", pattern)
 		}
+
 		numbers := []string{""}
 		if opened {
 			var err error
@@ -64,6 +66,7 @@ func expandHostPattern(pattern string, limit int) ([]string, error) {
 		if len(numbers) > limit/len(names) {
 			return nil, fmt.Errorf("there are more than %d names", maxExpandedHosts)
 		}
+
 		var longer []string
 		for _, name := range names {
 			for _, number := range numbers {
