@@ -11,14 +11,12 @@
 //
 // The tests log in as root on loopback, and run the scripts of package ncn on this very machine.
 // They need root, refuse to run on a management node, end only processes that they started, and
-// take about twenty minutes. Each of the long ones says how long it took.
+// take about twenty minutes. The long ones log their duration.
 //
-// [ncn.Wipe] runs unchanged, against a node that is played here: an SSH server in a mount
-// namespace, with an /etc, a /run, a /dev and a /sys/block of its own, in which there are only loop
-// devices that are backed by the test's own files. In front of each program that erases stands a
-// guard, which asks the kernel what is behind a device, and refuses everything else. The kernel
-// needs neither a device mapper nor MD: signatures of their members are written as their formats
-// are documented.
+// [ncn.Wipe] runs unchanged against a simulated node: an SSH server in a mount namespace with its
+// own /etc, /run, /dev and /sys/block. Its only disks are loop devices backed by the test's files.
+// A guard script wraps each destructive program, and refuses any other device. The kernel needs
+// neither the device mapper nor MD, because the tests write the LVM and RAID signatures themselves.
 //
 // The tests in databases_test.go rebuild a fake worker whose files belong to a real database. Their
 // systemctl is a stand-in; package clustertest uses the real systemd.
@@ -30,18 +28,16 @@
 // server is real, and their machines are fakes.
 //
 // Ceph runs with three monitors and eight OSDs that keep their data in memory. Its orchestrator
-// reaches its hosts through testdata/remoto, which plays them. `go test -run TestRecordCeph
+// reaches simulated hosts through testdata/remoto. `go test -run TestRecordCeph
 // -ceph.record=DIR` records the responses for package fakes (fakes/testdata/ceph*.txt).
 //
-// Known differences of the real things, beside those that the tests pass to a conformance suite:
-// neither ipmi_sim nor go-ipmi's server drops a datagram that comes twice (TestRepeatedCommand,
-// TestRepeatedSetup), and go-ipmi's server is what package fakes/fakebmc serves IPMI with. A loop
-// device is of the type "loop" for lsblk, and has no WWN: the node's lsblk says "disk", and udev's
-// files in its /run give it one.
+// Some differences from real hardware remain, besides those declared to the conformance suites.
+// Neither ipmi_sim nor go-ipmi's server, which package fakes/fakebmc uses, drops duplicate
+// datagrams (TestRepeatedCommand, TestRepeatedSetup). A loop device has the type "loop" and no WWN,
+// so the node has an lsblk wrapper that reports "disk", and udev files that supply a WWN.
 //
-// Where to look next: rows_test.go for which fault is tested where, programs_test.go for how a
-// program is found, sshd_test.go for a server to log in to, node_test.go for a node with disks,
-// guard_test.go for what keeps it from others.
+// Start with rows_test.go, which lists the test for each fault. The fixtures are in
+// programs_test.go (processes), sshd_lab_test.go (SSH), node_test.go (disks) and guard_test.go.
 //
 // [ncn.Wipe]: https://pkg.go.dev/github.com/ncnkit/lifecycle/ncn#Wipe
 package itest

@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
-# Installs, from Debian, the servers and clients that the tests of this module talk to, and builds versitygw with Go. What is
-# there already is left alone, and no service is started. What cannot be downloaded is named in .not-installed, and the tests
-# that need it are skipped by name; whatever else goes wrong is an error.
+# Installs the servers and clients that the integration tests need, without starting any service.
+# Programs that are already installed are left alone. A failed download is recorded in
+# .not-installed, which skips the tests that need it. Any other failure is an error.
 set -euo pipefail
 cd "$(dirname "$0")"
 record=.not-installed
 export DEBIAN_FRONTEND=noninteractive PATH=$PATH:/usr/sbin:/sbin
 
-# Package and the program of it that is looked for.
+# Each line has a Debian package and a program that shows whether it is installed.
 wanted='openssh-server sshd
 zsh zsh
 fish fish
@@ -46,8 +46,8 @@ try() {
   return 1
 }
 
-# versitygw is an S3 server in Go. It is built outside this module, so that its dependencies do not become ours; versitygw()
-# in versitygw_test.go looks for it in the same place.
+# versitygw is an S3 server. It is built outside this module to keep its dependencies out of go.mod.
+# The path must match findVersitygw in versitygw_test.go.
 versitygw=1.8.0
 gateway=${XDG_CACHE_HOME:-$HOME/.cache}/ncnkit-lifecycle/versitygw-$versitygw
 build_versitygw() {
@@ -82,8 +82,8 @@ if [ ! -x "$gateway" ]; then
   esac
 fi
 
-# The programs of the control plane come from conda-forge, which still has old versions; kubernetesServer() in apiserver_test.go looks
-# for them in the same place.
+# The Kubernetes control plane comes from conda-forge, which still has old versions.
+# The path must match findKubernetesBinaries in apiserver_test.go.
 for version in 1.20.3 1.34.3; do
   kubernetes=$(dirname "$gateway")/kubernetes-$version
   [ ! -x "$kubernetes/bin/kube-apiserver" ] || continue
@@ -96,7 +96,8 @@ for version in 1.20.3 1.34.3; do
   fi
 done
 
-# Redocly, a generator of clients and Playwright come from npm; examples/server/api/clients_test.go looks for them in the same place.
+# Redocly, a client generator and Playwright come from npm.
+# The path must match examples/server/api/clients_test.go.
 clients=$(dirname "$gateway")/clients
 manifest=../../../examples/server/api/testdata/clients
 if ! cmp -s "$manifest/package-lock.json" "$clients/installed.json"; then
@@ -112,7 +113,7 @@ if ! cmp -s "$manifest/package-lock.json" "$clients/installed.json"; then
   fi
 fi
 
-# look fills in missing.
+# look sets the array "missing" to the wanted packages that are not installed.
 look() {
   missing=()
   while read -r package program; do
@@ -130,7 +131,7 @@ if ! command -v apt-get >/dev/null || [ "$(id -u)" -ne 0 ]; then
   exit 1
 fi
 
-# policy-rc.d with 101 keeps the packages' scripts from starting anything. One that is there is somebody else's.
+# A policy-rc.d that exits with 101 keeps packages from starting services. Keep an existing one.
 policy=/usr/sbin/policy-rc.d
 if [ -e "$policy" ]; then
   status=0

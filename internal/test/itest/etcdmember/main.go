@@ -38,6 +38,7 @@ func writeKeysForever(endpoints []string) error {
 	if err != nil {
 		return err
 	}
+
 	tick := time.NewTicker(10 * time.Millisecond)
 	for i := 0; ; i++ {
 		key := fmt.Sprintf("w/%d", i)
@@ -56,12 +57,14 @@ func printWrittenKeys(endpoints []string) error {
 		return err
 	}
 	defer func() { _ = client.Close() }()
+
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
 	keys, err := client.Get(ctx, "w/", clientv3.WithPrefix(), clientv3.WithKeysOnly())
 	if err != nil {
 		return err
 	}
+
 	for _, kv := range keys.Kvs {
 		fmt.Println(string(kv.Key))
 	}

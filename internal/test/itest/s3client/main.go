@@ -1,6 +1,6 @@
-// Command s3client stores one object of random content, in a process of its own, so that a test can
-// kill it and measure its memory. It reads its orders from standard input, and responds on standard
-// output.
+// Command s3client uploads one object with random content. It is a separate process, so that a test
+// can kill it and measure its memory. It reads a JSON request from standard input, and prints its
+// measurements as JSON.
 package main
 
 import (
@@ -18,15 +18,15 @@ import (
 	"github.com/ncnkit/lifecycle/backup/s3store"
 )
 
-// request are what standard input holds, as JSON.
+// request describes the upload.
 type request struct {
 	Endpoint, Bucket, Key string
-	Size                  int64 // bytes; what comes after is never given, when Hang is set
-	Hang                  bool
+	Size                  int64 // bytes
+	Hang                  bool  // block after Size bytes instead of ending the stream
 	User, Password        string
 }
 
-// Credential responds for the store.
+// Credential implements [lifecycle.Credentials].
 func (r request) Credential(context.Context, string) (lifecycle.Credential, error) {
 	return lifecycle.Credential{Username: r.User, Password: lifecycle.NewSecret(r.Password)}, nil
 }
@@ -38,22 +38,25 @@ func main() {
 }
 
 func uploadRandomObject() error {
-	var o request
-	if err := json.NewDecoder(os.Stdin).Decode(&o); err != nil {
+	var req request
+	if err := json.NewDecoder(os.Stdin).Decode(&req); err != nil {
 		return err
 	}
+
 	store := s3store.New(s3store.Config{
-		Endpoint: o.Endpoint, Bucket: o.Bucket, PathStyle: true, PlainHTTP: true, Credentials: o,
+		Endpoint: req.Endpoint, Bucket: req.Bucket, PathStyle: true, PlainHTTP: true, Credentials: req,
 	})
-	var stream io.Reader = io.LimitReader(rand.NewChaCha8([32]byte{1}), o.Size)
-	if o.Hang {
+	var stream io.Reader = io.LimitReader(rand.NewChaCha8([32]byte{1}), req.Size)
+	if req.Hang {
 		stream = io.MultiReader(stream, blockingReader{})
 	}
+
 	began := time.Now()
-	if err := store.Put(context.Background(), o.Key, stream); err != nil {
+	if err := store.Put(context.Background(), req.Key, stream); err != nil {
 		return err
 	}
 	took := time.Since(began)
+
 	status, err := os.ReadFile("/proc/self/status")
 	if err != nil {
 		return err
@@ -63,10 +66,11 @@ func uploadRandomObject() error {
 	if _, err := fmt.Sscan(string(rest), &peak); err != nil {
 		return err
 	}
+
 	return json.NewEncoder(os.Stdout).Encode(map[string]any{"peakKiB": peak, "seconds": took.Seconds()})
 }
 
-// blockingReader is a stream that yields nothing more.
+// blockingReader blocks forever.
 type blockingReader struct{}
 
 func (blockingReader) Read([]byte) (int, error) { select {} }
