@@ -5,9 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -33,15 +31,13 @@ import (
 	"github.com/ncnkit/lifecycle/kube/kubetest"
 )
 
-// TestAPIServer runs the suite of package kube on the API server of Kubernetes itself, with only
-// the permissions that the documented ClusterRole gives. 1.20 is what CSM 1.2 has: the server knows
-// neither evictions nor disruption budgets of policy/v1.
+// TestAPIServer runs the conformance suite of package kube against a real kube-apiserver, with only
+// the permissions of the documented ClusterRole. CSM 1.2 ships version 1.20, which has neither
+// evictions nor PodDisruptionBudgets in policy/v1.
 func TestAPIServer(t *testing.T) {
 	level.SkipUnlessFull(t, "starts a Kubernetes API server")
 
-	binary := filepath.Join(t.TempDir(), "etcdmember")
-	out, err := exec.Command("go", "build", "-o", binary, "./etcdmember").CombinedOutput()
-	require.NoError(t, err, "%s", out)
+	binary := buildCommand(t, "./etcdmember")
 	for _, version := range []string{"1.20.3", "1.34.3"} {
 		t.Run(version, func(t *testing.T) {
 			s := startAPIServer(t, binary, version)
@@ -49,6 +45,7 @@ func TestAPIServer(t *testing.T) {
 				API: s.newClient(t, "restricted"), Node: "ncn-w001", AddPod: s.addPod, AddBudget: s.addBudget,
 				Timeout: patience,
 			}
+
 			t.Run("conformance", func(t *testing.T) { kubetest.Run(t, harness) })
 			t.Run("volumes and heartbeats", s.testNodeState)
 			t.Run("dry runs", s.testDryRuns)
@@ -71,26 +68,28 @@ func startAPIServer(t *testing.T, etcdmember, version string) *apiServer {
 	t.Helper()
 	bin := findKubernetesBinaries(t, version)
 	dir := t.TempDir()
-	etcd, peer, port := "http://127.0.0.1:"+freePort(t, "tcp"), "http://127.0.0.1:"+freePort(t, "tcp"),
-		freePort(t, "tcp")
+
+	etcd := "http://127.0.0.1:" + freePort(t, "tcp")
+	peer := "http://127.0.0.1:" + freePort(t, "tcp")
+	port := freePort(t, "tcp")
 	startProcess(t, filepath.Join(dir, "etcd.log"), etcdmember, "--data-dir", filepath.Join(dir, "etcd"),
-		"--listen-client-urls", etcd,
-		"--advertise-client-urls", etcd, "--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer,
+		"--listen-client-urls", etcd, "--advertise-client-urls", etcd,
+		"--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer,
 		"--initial-cluster", "default="+peer, "--unsafe-no-fsync")
 
-	_, key := newAuthority(t).issueCertificate("service-accounts", false)
+	_, key := newAuthority(t).issueCertificate("service-accounts")
 	accounts, tokens := filepath.Join(dir, "accounts.key"), filepath.Join(dir, "tokens.csv")
 	require.NoError(t, os.WriteFile(accounts, []byte(key), 0o600))
 	require.NoError(t, os.WriteFile(tokens,
 		[]byte("admin,admin,1,system:masters\nrestricted,restricted,2\nnobody,nobody,3\n"), 0o600))
 	server := startProcess(t, filepath.Join(dir, "apiserver.log"), filepath.Join(bin, "kube-apiserver"),
 		"--etcd-servers", etcd,
-		"--bind-address", "127.0.0.1", "--advertise-address", "127.0.0.1", "--secure-port", port, "--cert-dir",
-		filepath.Join(dir, "certs"),
+		"--bind-address", "127.0.0.1", "--advertise-address", "127.0.0.1", "--secure-port", port,
+		"--cert-dir", filepath.Join(dir, "certs"),
 		"--token-auth-file", tokens, "--authorization-mode", "RBAC", "--service-cluster-ip-range", "10.0.0.0/24",
 		"--service-account-issuer", "https://kubernetes", "--service-account-key-file", accounts,
 		"--service-account-signing-key-file", accounts,
-		// no controller makes accounts, or takes the taint away
+		// No controller is running that would create service accounts or remove the taint.
 		"--disable-admission-plugins", "ServiceAccount,TaintNodesByCondition")
 
 	s := &apiServer{url: "https://127.0.0.1:" + port}
@@ -106,23 +105,30 @@ func startAPIServer(t *testing.T, etcdmember, version string) *apiServer {
 		}
 	}, 5*time.Minute, 100*time.Millisecond)
 
+	s.startDisruptionController(t, bin, dir)
+	s.createBaseObjects(t)
+
+	kubelet, stop := context.WithCancel(context.Background())
+	var wg sync.WaitGroup
+	wg.Go(func() { s.runFakeKubelet(kubelet) })
+	t.Cleanup(func() { stop(); wg.Wait() })
+	return s
+}
+
+// startDisruptionController starts the kube-controller-manager in bin, with its files in dir.
+func (s *apiServer) startDisruptionController(t *testing.T, bin, dir string) {
+	t.Helper()
 	kubeconfig := filepath.Join(dir, "kubeconfig")
 	require.NoError(t, os.WriteFile(kubeconfig,
 		fmt.Appendf(nil, `{"apiVersion": "v1", "kind": "Config", "current-context": "c",
 		"clusters": [{"name": "c", "cluster": {"server": %q, "insecure-skip-tls-verify": true}}],
 		"users": [{"name": "c", "user": {"token": "admin"}}],
 		"contexts": [{"name": "c", "context": {"cluster": "c", "user": "c"}}]}`, s.url), 0o600))
+
 	startProcess(t, filepath.Join(dir, "controllers.log"), filepath.Join(bin, "kube-controller-manager"),
 		"--kubeconfig", kubeconfig,
 		"--controllers", "disruption", "--leader-elect=false", "--secure-port", freePort(t, "tcp"),
 		"--bind-address", "127.0.0.1")
-
-	s.createBaseObjects(t)
-	kubelet, stop := context.WithCancel(context.Background())
-	var wg sync.WaitGroup
-	wg.Go(func() { s.runFakeKubelet(kubelet) })
-	t.Cleanup(func() { stop(); wg.Wait() })
-	return s
 }
 
 // findKubernetesBinaries returns the directory with the programs of that version, which install.sh
@@ -135,8 +141,8 @@ func findKubernetesBinaries(t *testing.T, version string) string {
 	if _, err := os.Stat(filepath.Join(bin, "kube-apiserver")); err == nil {
 		return bin
 	}
-	record, _ := os.ReadFile(".not-installed")
-	if slices.Contains(strings.Fields(string(record)), "kubernetes-"+version) {
+
+	if downloadFailed("kubernetes-" + version) {
 		t.Skipf("SKIPPED kube-apiserver %s: install.sh could not download it", version)
 	}
 	t.Fatalf("kube-apiserver %s is missing: run `bash internal/test/itest/install.sh` from the root of the repository",
@@ -160,7 +166,7 @@ func (s *apiServer) newClient(t *testing.T, token string) kube.API {
 	return kubeclient.New(s.newClientset(t, token))
 }
 
-// createBaseObjects makes the node, the namespace, and a user who has only the documented role.
+// createBaseObjects creates the node, the namespace, and a user who has only the documented role.
 func (s *apiServer) createBaseObjects(t *testing.T) {
 	t.Helper()
 	ctx := testContext(t)
@@ -172,6 +178,7 @@ func (s *apiServer) createBaseObjects(t *testing.T) {
 	node.Status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}}
 	_, err = s.admin.CoreV1().Nodes().UpdateStatus(ctx, node, metav1.UpdateOptions{})
 	require.NoError(t, err)
+
 	namespace := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "kubetest"}}
 	_, err = s.admin.CoreV1().Namespaces().Create(ctx, namespace, metav1.CreateOptions{})
 	require.NoError(t, err)
@@ -180,6 +187,7 @@ func (s *apiServer) createBaseObjects(t *testing.T) {
 	s.grantRole(t, `{metadata: {name: suite, namespace: kubetest},
   rules: [{apiGroups: [""], resources: [configmaps], verbs: [create, update, delete]},
     {apiGroups: [""], resources: [pods], verbs: [create]}]}`)
+
 	var role rbacv1.ClusterRole
 	require.NoError(t, yaml.Unmarshal([]byte(kubeclient.ClusterRoleYAML()), &role))
 	_, err = s.admin.RbacV1().ClusterRoles().Create(ctx, &role, metav1.CreateOptions{})
@@ -190,6 +198,7 @@ func (s *apiServer) createBaseObjects(t *testing.T) {
 		RoleRef:    rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "ClusterRole", Name: role.Name},
 	}, metav1.CreateOptions{})
 	require.NoError(t, err)
+
 	restricted := s.newClient(t, "restricted")
 	require.Eventually(t, func() bool {
 		_, err := restricted.Nodes(ctx)
@@ -204,6 +213,7 @@ func (s *apiServer) grantRole(t *testing.T, manifest string) {
 	require.NoError(t, yaml.Unmarshal([]byte(manifest), &role))
 	_, err := s.admin.RbacV1().Roles(role.Namespace).Create(t.Context(), &role, metav1.CreateOptions{})
 	require.NoError(t, err)
+
 	_, err = s.admin.RbacV1().RoleBindings(role.Namespace).Create(t.Context(), &rbacv1.RoleBinding{
 		ObjectMeta: metav1.ObjectMeta{Name: "restricted"},
 		Subjects:   []rbacv1.Subject{{Kind: rbacv1.UserKind, APIGroup: rbacv1.GroupName, Name: "restricted"}},
@@ -212,7 +222,7 @@ func (s *apiServer) grantRole(t *testing.T, manifest string) {
 	require.NoError(t, err)
 }
 
-// runFakeKubelet ends the pods that are being deleted, and reports images that it may not pull.
+// runFakeKubelet removes terminating pods, and reports images that it may not pull.
 func (s *apiServer) runFakeKubelet(ctx context.Context) {
 	now := int64(0)
 	for ctx.Err() == nil {
@@ -236,7 +246,8 @@ func (s *apiServer) runFakeKubelet(ctx context.Context) {
 	}
 }
 
-func (s *apiServer) addPod(ctx context.Context, want kube.Pod) error {
+// newPodObject converts a pod to its API object, without a node or a status.
+func newPodObject(want kube.Pod) *corev1.Pod {
 	p := &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{
 			Namespace: want.Namespace, Name: want.Name, Labels: want.Labels, Annotations: want.Annotations,
@@ -248,6 +259,7 @@ func (s *apiServer) addPod(ctx context.Context, want kube.Pod) error {
 			APIVersion: o.APIVersion, Kind: o.Kind, Name: o.Name, UID: types.UID(o.UID), Controller: &o.Controller,
 		})
 	}
+
 	for _, name := range want.EmptyDirs {
 		p.Spec.Volumes = append(p.Spec.Volumes, corev1.Volume{
 			Name: name, VolumeSource: corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{}},
@@ -260,7 +272,8 @@ func (s *apiServer) addPod(ctx context.Context, want kube.Pod) error {
 		})
 	}
 	for i, dir := range want.HostPaths {
-		name, main := fmt.Sprint("host-", i), &p.Spec.Containers[0]
+		name := fmt.Sprint("host-", i)
+		main := &p.Spec.Containers[0]
 		parent := corev1.VolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: filepath.Dir(dir)}}
 		p.Spec.Volumes = append(p.Spec.Volumes, corev1.Volume{Name: name, VolumeSource: parent})
 		main.VolumeMounts = append(main.VolumeMounts,
@@ -272,7 +285,13 @@ func (s *apiServer) addPod(ctx context.Context, want kube.Pod) error {
 			{Key: corev1.TaintNodeUnschedulable, Operator: corev1.TolerationOpExists},
 		}
 	}
-	p, err := s.admin.CoreV1().Pods(want.Namespace).Create(ctx, p, metav1.CreateOptions{})
+
+	return p
+}
+
+// addPod creates a pod, binds it to its node, and sets its status as a kubelet would.
+func (s *apiServer) addPod(ctx context.Context, want kube.Pod) error {
+	p, err := s.admin.CoreV1().Pods(want.Namespace).Create(ctx, newPodObject(want), metav1.CreateOptions{})
 	if err != nil {
 		return err
 	}
@@ -304,7 +323,7 @@ func (s *apiServer) bindPod(ctx context.Context, p *corev1.Pod, node string) (*c
 	return pods.Get(ctx, p.Name, metav1.GetOptions{})
 }
 
-// addBudget writes the budget in the form that the server has: Kubernetes 1.20 has only v1beta1.
+// addBudget creates a PodDisruptionBudget. It falls back to v1beta1 for Kubernetes 1.20.
 func (s *apiServer) addBudget(ctx context.Context, want kube.PodDisruptionBudget) error {
 	var err error
 	for _, version := range []string{"v1", "v1beta1"} {
@@ -316,9 +335,10 @@ func (s *apiServer) addBudget(ctx context.Context, want kube.PodDisruptionBudget
 				"selector":     map[string]any{"matchLabels": want.Selector.MatchLabels},
 			},
 		})
-		err = s.admin.RESTClient().Post().AbsPath("/apis/policy", version, "namespaces", want.Namespace,
-			"poddisruptionbudgets").Body(body).
-			SetHeader("Content-Type", "application/json").Do(ctx).Error()
+
+		err = s.admin.RESTClient().Post().
+			AbsPath("/apis/policy", version, "namespaces", want.Namespace, "poddisruptionbudgets").
+			Body(body).SetHeader("Content-Type", "application/json").Do(ctx).Error()
 		if err == nil {
 			return s.waitForBudgetStatus(ctx, version, want)
 		}
@@ -339,6 +359,7 @@ func (s *apiServer) waitForBudgetStatus(ctx context.Context, version string, b k
 			if err != nil {
 				return false, err
 			}
+
 			var budget struct {
 				Status struct{ ObservedGeneration int }
 			}
@@ -347,42 +368,46 @@ func (s *apiServer) waitForBudgetStatus(ctx context.Context, version string, b k
 		})
 }
 
-// testDrain drains the node against a budget that keeps one of three pods, and then past it.
+// testDrain drains a node whose PodDisruptionBudget protects one of three pods: first by eviction,
+// which times out, and then by deletion.
 func (s *apiServer) testDrain(t *testing.T) {
 	ctx := testContext(t)
 	labels := map[string]string{"app": "web"}
 	owner := kube.Owner{APIVersion: "apps/v1", Kind: "ReplicaSet", Name: "web", UID: "1", Controller: true}
 	for _, name := range []string{"web-0", "web-1", "web-2"} {
-		require.NoError(t, s.addPod(ctx,
-			kube.Pod{Meta: kube.Meta{Namespace: "default", Name: name, Labels: labels, Owners: []kube.Owner{owner}},
-				Node: "ncn-w001", Phase: kube.Running}))
+		meta := kube.Meta{Namespace: "default", Name: name, Labels: labels, Owners: []kube.Owner{owner}}
+		require.NoError(t, s.addPod(ctx, kube.Pod{Meta: meta, Node: "ncn-w001", Phase: kube.Running}))
 	}
 	require.NoError(t, s.addBudget(ctx, kube.PodDisruptionBudget{
 		Meta: kube.Meta{Namespace: "default", Name: "web"}, MinAvailable: "1",
 		Selector: &kube.Selector{MatchLabels: labels},
 	}))
-	c := s.newClient(t, "restricted")
+
+	api := s.newClient(t, "restricted")
 	require.Eventually(t, func() bool {
-		budgets, err := c.Budgets(ctx, "default")
+		budgets, err := api.Budgets(ctx, "default")
 		return err == nil && len(budgets) == 1 && budgets[0].Allowed == 2
 	}, patience, 10*time.Millisecond, "the controller counts the three pods")
-	here := map[string]kube.Rule{"kubetest": {Action: kube.Skip}} // what the suite has left
+
+	rules := map[string]kube.Rule{"kubetest": {Action: kube.Skip}} // leftovers of the conformance suite
 	untilBlocked, expire := withManualDeadline(t)
-	err := kube.Drain(untilBlocked, c, "ncn-w001", kube.WithPolicy(kube.Policy{Namespaces: here}),
+	err := kube.Drain(untilBlocked, api, "ncn-w001", kube.WithPolicy(kube.Policy{Namespaces: rules}),
 		kube.WithProgress(func(p kube.Progress) {
 			if p.Gone == 2 && len(p.Blockers) == 1 && len(p.Blockers[0].Budgets) == 1 {
 				expire()
 			}
 		}))
+
 	require.NoError(t, ctx.Err(), "the drain did not report its blocker")
 	require.ErrorIs(t, err, lifecycle.Timeout)
 	require.ErrorContains(t, err, "default/web")
-	left, err := c.Pods(ctx, kube.PodQuery{Node: "ncn-w001", Namespace: "default"})
+
+	left, err := api.Pods(ctx, kube.PodQuery{Node: "ncn-w001", Namespace: "default"})
 	require.NoError(t, err)
 	require.Len(t, left.Pods, 1, "the budget keeps one pod")
 
-	here["default"] = kube.Rule{Action: kube.Delete, Reason: "a test"}
-	require.NoError(t, kube.Drain(ctx, c, "ncn-w001", kube.WithPolicy(kube.Policy{Namespaces: here})))
+	rules["default"] = kube.Rule{Action: kube.Delete, Reason: "a test"}
+	require.NoError(t, kube.Drain(ctx, api, "ncn-w001", kube.WithPolicy(kube.Policy{Namespaces: rules})))
 }
 
 // The conformance suite shows that a pod that the scheduler has bound respects the cordon.
@@ -405,29 +430,30 @@ func (s *apiServer) createObject(t *testing.T, path, manifest string) {
 }
 
 func (s *apiServer) testNodeState(t *testing.T) {
-	ctx, c := testContext(t), s.newClient(t, "restricted")
-	_, err := kubelease.LastHeartbeat(ctx, c, "ncn-w001")
+	ctx := testContext(t)
+	api := s.newClient(t, "restricted")
+	_, err := kubelease.LastHeartbeat(ctx, api, "ncn-w001")
 	require.ErrorIs(t, err, lifecycle.NotFound)
+
 	s.createObject(t, "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases",
 		`{"metadata":{"name":"ncn-w001"},"spec":{"renewTime":"2024-01-02T03:04:05.000006Z"}}`)
-	beat, err := kubelease.LastHeartbeat(ctx, c, "ncn-w001")
+	beat, err := kubelease.LastHeartbeat(ctx, api, "ncn-w001")
 	require.NoError(t, err)
 	require.Equal(t, time.Date(2024, 1, 2, 3, 4, 5, 6000, time.UTC), beat)
 
+	// The Node's status lists pv-1, and only a VolumeAttachment lists pv-2.
 	s.createObject(t, "/api/v1/persistentvolumes", `{"metadata":{"name":"pv-1"},"spec":{"accessModes":["ReadWriteOnce"],
 		"capacity":{"storage":"1Gi"},"csi":{"driver":"rbd","volumeHandle":"1"}}}`)
 	_, err = s.admin.CoreV1().Nodes().PatchStatus(ctx, "ncn-w001",
 		[]byte(`{"status":{"volumesAttached":[{"name":"kubernetes.io/csi/rbd^1"}]}}`))
 	require.NoError(t, err)
-	s.createObject(
-		t,
-		"/apis/storage.k8s.io/v1/volumeattachments",
-		`{"metadata":{"name":"csi-2"},"spec":{"attacher":"rbd","nodeName":"ncn-w001","source":{"persistentVolumeName":"pv-2"}}}`,
-	)
+	s.createObject(t, "/apis/storage.k8s.io/v1/volumeattachments", `{"metadata":{"name":"csi-2"},
+		"spec":{"attacher":"rbd","nodeName":"ncn-w001","source":{"persistentVolumeName":"pv-2"}}}`)
 	_, err = s.admin.StorageV1().VolumeAttachments().Patch(ctx, "csi-2", types.MergePatchType,
 		[]byte(`{"status":{"attached":true}}`), metav1.PatchOptions{}, "status")
 	require.NoError(t, err)
-	volumes, err := kube.AttachedVolumes(ctx, c, "ncn-w001")
+
+	volumes, err := kube.AttachedVolumes(ctx, api, "ncn-w001")
 	require.NoError(t, err)
 	require.Equal(t, []string{"pv-1", "pv-2"}, volumes)
 }

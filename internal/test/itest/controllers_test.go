@@ -46,7 +46,9 @@ const (
 func TestControllers(t *testing.T) {
 	level.SkipUnlessFull(t, "waits for leases in real time")
 
-	member, server := buildCommand(t, "./etcdmember"), buildCommand(t, "github.com/ncnkit/lifecycle/examples/server")
+	member := buildCommand(t, "./etcdmember")
+	server := buildCommand(t, "github.com/ncnkit/lifecycle/examples/server")
+
 	t.Run("takeovers", func(t *testing.T) {
 		lease := longLease
 		if *realExpiry {
@@ -54,6 +56,7 @@ func TestControllers(t *testing.T) {
 		}
 		testTakeovers(startControllers(t, member, server, 31, lease))
 	})
+
 	t.Run("admission and a lost quorum", func(t *testing.T) { // the outage lasts longer than a lease
 		testAdmissionAndLostQuorum(startControllers(t, member, server, 4, shortLease))
 	})
@@ -64,12 +67,13 @@ func TestControllers(t *testing.T) {
 func testTakeovers(c *controllers) {
 	c.awaitDone(c.submitRebuild(0, workerName(1)))
 	records := c.countFirstRecords(workerName(1))
+
 	var took []time.Duration
 	for i := range 10 {
 		after := 1 + int64(i*7+9)%10*(records-1)/9 // 7 and 10 are coprime: each tenth of the run once
 		killed, bystander, paused := workerName(3*i+2), workerName(3*i+3), workerName(3*i+4)
 
-		// The kill loses the response to any call, and meets the other job anywhere.
+		// The kill can lose the response to any call, and hits the other job at any point.
 		moment := c.holdAt(killed, after, func(fakes.Call) bool { return true })
 		ids := []string{c.submitRebuild(i%3, killed), c.submitRebuild((i+1)%3, bystander)}
 		owner, delay := c.replaceOwner(killed, moment, syscall.SIGKILL)
@@ -103,6 +107,8 @@ func isUnfencedRead(call fakes.Call) bool {
 func testAdmissionAndLostQuorum(c *controllers) {
 	const shared = "ncn-w002"
 	moment := c.holdAt(shared, 20, isUnfencedRead)
+
+	// Two servers receive overlapping jobs at the same time. Only one of them may accept.
 	var codes [2]int
 	var jobs [2]job.Status
 	var errs [2]error
@@ -124,6 +130,8 @@ func testAdmissionAndLostQuorum(c *controllers) {
 			return c.getJobStatus(i, id).Owner == owner
 		})
 	}
+
+	// etcd loses its quorum in the middle of the job, which must continue afterwards.
 	for _, name := range []string{"etcd-1", "etcd-2"} {
 		require.NoError(c, c.etcd.Stop(name))
 	}
@@ -132,6 +140,7 @@ func testAdmissionAndLostQuorum(c *controllers) {
 	defer cancel()
 	_, err := c.journal.Find(outage, journal.Query{Open: true}) // retries for all of the outage
 	require.ErrorIs(c, err, context.DeadlineExceeded)
+
 	for _, name := range []string{"etcd-1", "etcd-2"} {
 		require.NoError(c, c.etcd.Start(name))
 	}
@@ -171,6 +180,7 @@ func startControllers(t *testing.T, member, server string, workers int, lease ti
 	c.config.Timeout = controllerWait
 	c.config.Lease = lease
 	c.journal = openJournal(t, c.config)
+
 	var err error
 	c.lab, err = lab.Start(t.Context(), lab.Config{Dir: c.dir, Masters: 1, Workers: workers, Speed: 1000})
 	require.NoError(t, err)
@@ -184,6 +194,7 @@ func startControllers(t *testing.T, member, server string, workers int, lease ti
 	}
 	credentials[etcdjournal.CACredential] = map[string]string{"username": "ca", "password": c.etcd.ca.Password.Reveal()}
 	c.writeFile("credentials.json", credentials)
+
 	knownHosts, err := os.ReadFile(filepath.Join(c.dir, "known_hosts"))
 	require.NoError(t, err)
 	site, config := c.readFile("site.yaml"), c.readFile("server.yaml")
@@ -193,15 +204,18 @@ func startControllers(t *testing.T, member, server string, workers int, lease ti
 	}
 	site["poll"] = "100ms"
 	site["limits"] = map[string]int{"maxUnavailable": 2} // for a bystander
+
 	for i := range c.servers {
 		own := fmt.Sprintf("known_hosts-%d", i)
 		require.NoError(t, os.WriteFile(filepath.Join(c.dir, own), knownHosts, 0o600))
 		site["ssh"].(map[string]any)["knownHosts"] = own
-		config["site"], config["listen"] = fmt.Sprintf("site-%d.yaml", i), "127.0.0.1:0"
+		config["site"] = fmt.Sprintf("site-%d.yaml", i)
+		config["listen"] = "127.0.0.1:0"
 		c.writeFile(fmt.Sprintf("site-%d.yaml", i), site)
 		c.writeFile(fmt.Sprintf("server-%d.yaml", i), config)
 		c.startServer(i)
 	}
+
 	c.token = c.fetchToken(config["tokens"].(map[string]any)["url"].(string), credentials["token"].(map[string]any))
 	return c
 }
@@ -226,6 +240,7 @@ func (c *controllers) fetchToken(tokenURL string, login map[string]any) string {
 	})
 	require.NoError(c, err)
 	defer resp.Body.Close()
+
 	var response struct {
 		Token string `json:"access_token"`
 	}
@@ -241,6 +256,7 @@ func (c *controllers) startServer(i int) {
 			c.Logf("server %d, pid %d:\n%s", i, p.cmd.Process.Pid, text[max(0, len(text)-3000):])
 		}
 	})
+
 	c.waitUntil("a server to listen", func() bool {
 		require.False(c, p.hasExited(), "the server has ended")
 		text, _ := os.ReadFile(log)
@@ -266,6 +282,7 @@ func (c *controllers) sendRequest(server int, method, path, body string, respons
 		return 0, err
 	}
 	req.Header.Set("Authorization", "Bearer "+c.token)
+
 	resp, err := c.client.Do(req)
 	if err != nil {
 		return 0, err
@@ -313,6 +330,7 @@ func (c *controllers) findRun(host string) journal.RunSummary {
 func (c *controllers) countFirstRecords(host string) int64 {
 	records, err := c.journal.Records(c.Context(), c.findRun(host).Run)
 	require.NoError(c, err)
+
 	epochs := map[string]int64{} // of the first record with that type and step
 	var count int64
 	for _, r := range records {
@@ -325,17 +343,18 @@ func (c *controllers) countFirstRecords(host string) int64 {
 			return count
 		}
 	}
+
 	require.FailNow(c, "the run has no uncordon")
 	return 0
 }
 
-// hold keeps back the lab's response to one call.
+// hold delays the lab's response to one call.
 type hold struct {
 	matches           func(fakes.Call) bool
 	reached, released chan struct{}
 }
 
-// holdAt holds the first fitting call about a host whose run has that many records.
+// holdAt delays the first matching call for a host once its run has the given number of records.
 func (c *controllers) holdAt(host string, records int64, fits func(fakes.Call) bool) *hold {
 	h := &hold{reached: make(chan struct{}), released: make(chan struct{})}
 	h.matches = func(call fakes.Call) bool {
@@ -346,10 +365,12 @@ func (c *controllers) holdAt(host string, records int64, fits func(fakes.Call) b
 		if len(heads) == 0 || heads[0].Rev < records {
 			return false
 		}
+
 		written, _ := c.journal.Records(c.Context(), heads[0].Run)
 		isWait := func(r journal.Record) bool { return r.Type == journal.RecordWait }
 		return int64(len(slices.DeleteFunc(written, isWait))) >= records
 	}
+
 	c.hold.Store(h)
 	return h
 }
@@ -383,13 +404,16 @@ func (c *controllers) replaceOwner(host string, moment *hold, signal syscall.Sig
 		return strings.HasSuffix(run.Owner, fmt.Sprint(" pid ", p.cmd.Process.Pid))
 	})
 	require.GreaterOrEqual(c, server, 0, run.Owner)
-	p, signaled := c.servers[server], time.Now()
+
+	p := c.servers[server]
+	signaled := time.Now()
 	require.NoError(c, p.cmd.Process.Signal(signal))
 	c.waitUntil("the signal", func() bool { return p.hasExited() || p.isStopped() })
 	release()
 	if !*realExpiry {
 		c.etcd.expireLease(c.T, c.config, host)
 	}
+
 	c.waitUntil("the takeover", func() bool {
 		records, err := c.journal.Records(c.Context(), run.Run)
 		require.NoError(c, err)
@@ -413,8 +437,8 @@ func (p *process) isStopped() bool {
 	})
 }
 
-// checkRebuiltOnce checks that so many workers were erased, turned off and on, and installed, each
-// once, and that no invariant was broken.
+// checkRebuiltOnce checks that want workers were each erased, power-cycled and installed exactly
+// once, and that no invariant was violated.
 func (c *controllers) checkRebuiltOnce(want int) {
 	switched := map[string][]string{}
 	for _, call := range c.lab.Cluster().Calls() {
@@ -422,6 +446,7 @@ func (c *controllers) checkRebuiltOnce(want int) {
 			switched[call.Host] = append(switched[call.Host], call.Detail)
 		}
 	}
+
 	require.Len(c, switched, want)
 	for _, n := range c.lab.Nodes() {
 		if switched[n.Name] != nil { // a command is repeated if its effect is not visible yet

@@ -89,6 +89,7 @@ func runWithDatabase(t *testing.T, db database, test func(*testing.T, *databaseN
 	t.Parallel()
 	requireRoot(t)
 	findProgram(t, db.program, db.pkg)
+
 	dir, err := os.MkdirTemp("", "node") // the database's account could not enter t.TempDir
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, os.RemoveAll(dir)) })
@@ -187,7 +188,9 @@ func (r databaseRunner) Run(ctx context.Context, host lifecycle.Node, c lifecycl
 func (r databaseRunner) runLocally(c lifecycle.Command) (lifecycle.Result, error) {
 	var stdout, stderr bytes.Buffer
 	cmd := r.command(strings.ReplaceAll(c.Script, "/run/lifecycle", r.dir+"/run"))
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(strings.Join(c.Args, "\n")+"\n"), &stdout, &stderr
+	cmd.Stdin = strings.NewReader(strings.Join(c.Args, "\n") + "\n")
+	cmd.Stdout = &stdout
+	cmd.Stderr = &stderr
 	if c.Stdin != nil {
 		cmd.Stdin = io.MultiReader(cmd.Stdin, c.Stdin)
 	}

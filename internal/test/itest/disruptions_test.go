@@ -43,13 +43,15 @@ func (s *apiServer) testDisruptionRace(t *testing.T) {
 		s.registerWorker(t, m)
 		hosts = append(hosts, m.Name())
 	}
+
 	for _, limit := range []int{1, 2} {
 		t.Run(fmt.Sprint("limit ", limit), func(t *testing.T) { s.raceForDisruptions(t, hosts, limit) })
 	}
 }
 
 func (s *apiServer) raceForDisruptions(t *testing.T, hosts []string, limit int) {
-	ctx, signals := testContext(t), t.TempDir()
+	ctx := testContext(t)
+	signals := t.TempDir()
 	site := &ncn.Site{Kube: s.newClient(t, "restricted"), Installer: newRaceCluster().Site().Installer}
 	require.NoError(t, site.CheckLockPermissions(ctx))
 	versions, err := s.admin.CoreV1().Nodes().Watch(ctx, metav1.ListOptions{ResourceVersion: "0"})
@@ -62,10 +64,12 @@ func (s *apiServer) raceForDisruptions(t *testing.T, hosts []string, limit int) 
 		racers = append(racers, r.start(t))
 	}
 	require.NoError(t, os.WriteFile(filepath.Join(signals, "start"), nil, 0o600))
+
 	waitUntil(t, "all operations to compete, and the first ones to work", func() bool {
 		requests, _ := site.MaintenanceLocks(ctx)
 		working, _ := filepath.Glob(filepath.Join(signals, "*.working"))
-		return len(requests) == len(hosts) && len(working) >= limit || slices.ContainsFunc(racers, (*process).hasExited)
+		areCompeting := len(requests) == len(hosts) && len(working) >= limit
+		return areCompeting || slices.ContainsFunc(racers, (*process).hasExited)
 	})
 	require.NoError(t, os.WriteFile(filepath.Join(signals, "finish"), nil, 0o600))
 	for _, p := range racers {
@@ -77,7 +81,8 @@ func (s *apiServer) raceForDisruptions(t *testing.T, hosts []string, limit int) 
 	left, err := site.MaintenanceLocks(ctx)
 	require.NoError(t, err)
 	require.Empty(t, left)
-	// The next race is also for the creation of the record.
+
+	// Delete the lock table, so that the next race also covers its creation.
 	configMaps := s.admin.CoreV1().ConfigMaps(metav1.NamespaceSystem)
 	require.NoError(t, configMaps.Delete(ctx, "lifecycle-maintenance-locks", metav1.DeleteOptions{}))
 }
@@ -89,8 +94,10 @@ func countPeakDisruptions(t *testing.T, versions watch.Interface, hosts []string
 		event := <-versions.ResultChan()
 		node, ok := event.Object.(*corev1.Node)
 		require.True(t, ok, "the watch has ended (%v); out so far: %v, still out: %v", event.Object, wasOut, isOut)
+
 		delete(isOut, node.Name)
-		if slices.Contains(hosts, node.Name) && (node.Spec.Unschedulable || len(node.Spec.Taints) > 0) {
+		isDisrupted := node.Spec.Unschedulable || len(node.Spec.Taints) > 0
+		if isDisrupted && slices.Contains(hosts, node.Name) {
 			isOut[node.Name], wasOut[node.Name] = true, true
 		}
 		peak = max(peak, len(isOut))
@@ -105,11 +112,13 @@ func (s *apiServer) registerWorker(t *testing.T, m *fakes.Machine) {
 		m.Name(), m.BootID()))
 	s.createObject(t, "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases",
 		fmt.Sprintf(`{"metadata": {"name": %q}}`, m.Name()))
+
 	renew := func(ctx context.Context) {
 		patch := fmt.Appendf(nil, `{"spec": {"renewTime": %q}}`, time.Now().Format(metav1.RFC3339Micro))
 		leases := s.admin.CoordinationV1().Leases(corev1.NamespaceNodeLease)
 		_, _ = leases.Patch(ctx, m.Name(), types.MergePatchType, patch, metav1.PatchOptions{}) // repeated soon
 	}
+
 	var kubelet sync.WaitGroup
 	kubelet.Go(func() { wait.UntilWithContext(t.Context(), renew, racePoll) })
 	t.Cleanup(kubelet.Wait)
@@ -130,12 +139,14 @@ func (r racer) start(t *testing.T) *process {
 	require.NoError(t, err)
 	config, err := json.Marshal(r)
 	require.NoError(t, err)
+
 	p := startProcess(t, filepath.Join(t.TempDir(), "racer.log"), self, "-disruptions.racer", string(config))
 	t.Cleanup(func() {
 		if log, _ := os.ReadFile(p.log); t.Failed() {
 			t.Logf("the process of %v:\n%s", r.Hosts, log)
 		}
 	})
+
 	waitUntil(t, "the start of a process", func() bool { return p.countInLog(t, "ready") > 0 || p.hasExited() })
 	return p
 }
@@ -143,6 +154,7 @@ func (r racer) start(t *testing.T) *process {
 func runRacer() (exitCode int) {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
+
 	var r racer
 	err := json.Unmarshal([]byte(*racerFlag), &r)
 	if err == nil {
@@ -162,16 +174,19 @@ func (r racer) maintainHosts(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	machines := newRaceCluster()
 	site := &ncn.Site{
 		Inventory: machines, Exec: machines.Exec(), Kube: kubeclient.New(clients), Journal: journal.NewDir(r.Journal),
 		Limits: ncn.Limits{MaxUnavailable: r.Limit}, PollInterval: racePoll, SettleTime: time.Millisecond,
 		Actions: []ncn.Action{{Name: "work", Phase: ncn.Drained, Applies: ncn.Always, Do: ncn.Func(r.work)}},
 	}
+
 	fmt.Fprintln(os.Stderr, "ready")
 	if err := r.waitForSignal(ctx, "start"); err != nil {
 		return err
 	}
+
 	errs := make([]error, len(r.Hosts))
 	var operations sync.WaitGroup
 	for i, host := range r.Hosts {

@@ -24,6 +24,7 @@ func denyAdmission(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
+
 	review.Response = &admissionv1.AdmissionResponse{
 		UID: review.Request.UID, Result: &metav1.Status{Code: http.StatusConflict, Message: "protected"},
 	}
@@ -34,13 +35,15 @@ func denyAdmission(w http.ResponseWriter, r *http.Request) {
 // testDryRuns shows that RBAC and admission control judge each dry run of a Node's replacement,
 // including the creation of a Node that still exists.
 func (s *apiServer) testDryRuns(t *testing.T) {
-	ctx, api := t.Context(), s.newClient(t, "restricted")
+	ctx := t.Context()
+	api := s.newClient(t, "restricted")
 	const name = "dry-runs"
 	node := kube.Node{Meta: kube.Meta{Name: name}, Unschedulable: true, Capacity: map[string]string{"pods": "110"}}
 	require.NoError(t, api.CreateNode(ctx, node))
 	created, err := s.admin.CoreV1().Nodes().Get(ctx, name, metav1.GetOptions{})
 	require.NoError(t, err)
 	require.EqualValues(t, 110, created.Status.Allocatable.Pods().Value(), "kubelets admit pods against this value")
+
 	pod := kube.Pod{Meta: kube.Meta{Namespace: "kubetest", Name: name}, Node: name, Phase: kube.Running}
 	require.NoError(t, s.addPod(ctx, pod))
 	snapshot, err := kube.SnapshotNode(ctx, api, name)
@@ -53,10 +56,13 @@ func (s *apiServer) testDryRuns(t *testing.T) {
 	defer server.Close()
 	authority := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})
 	webhooks := s.admin.AdmissionregistrationV1().ValidatingWebhookConfigurations()
-	for _, denied := range []struct {
+
+	// The webhook denies each of these requests in turn.
+	requests := []struct {
 		operation registrationv1.OperationType
 		resource  string
-	}{{"CREATE", "nodes"}, {"UPDATE", "nodes"}, {"DELETE", "nodes"}, {"DELETE", "pods"}} {
+	}{{"CREATE", "nodes"}, {"UPDATE", "nodes"}, {"DELETE", "nodes"}, {"DELETE", "pods"}}
+	for _, denied := range requests {
 		_, err := webhooks.Create(ctx, &registrationv1.ValidatingWebhookConfiguration{
 			ObjectMeta: metav1.ObjectMeta{Name: name},
 			Webhooks: []registrationv1.ValidatingWebhook{{
@@ -80,6 +86,7 @@ func (s *apiServer) testDryRuns(t *testing.T) {
 		require.Eventually(t, func() bool { return kube.CheckMayReplaceNode(ctx, api, snapshot) == nil },
 			patience, 50*time.Millisecond)
 	}
+
 	require.NoError(t, api.DeletePod(ctx, pod.Ref(), new(time.Duration)))
 	require.NoError(t, api.DeleteNode(ctx, name, snapshot.UID))
 }

@@ -2,15 +2,7 @@ package itest_test
 
 import (
 	"context"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
-	"crypto/x509"
-	"crypto/x509/pkix"
-	"encoding/pem"
 	"errors"
-	"math/big"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -30,62 +22,6 @@ import (
 	"github.com/ncnkit/lifecycle/etcd/etcdv3"
 	"github.com/ncnkit/lifecycle/internal/test/level"
 )
-
-// authority signs the certificates of a test's servers and clients.
-type authority struct {
-	t    *testing.T
-	cert *x509.Certificate
-	key  *ecdsa.PrivateKey
-	pem  string
-}
-
-func newAuthority(t *testing.T) *authority {
-	a := &authority{t: t}
-	cert, key := a.issueCertificate("ca", true)
-	block, _ := pem.Decode([]byte(cert))
-	parsed, err := x509.ParseCertificate(block.Bytes)
-	require.NoError(t, err)
-	block, _ = pem.Decode([]byte(key))
-	private, err := x509.ParseECPrivateKey(block.Bytes)
-	require.NoError(t, err)
-	a.cert, a.key, a.pem = parsed, private, cert
-	return a
-}
-
-// issueCertificate returns a certificate for 127.0.0.1 and its key, as PEM.
-func (a *authority) issueCertificate(name string, isCA bool) (cert, key string) {
-	a.t.Helper()
-	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	require.NoError(a.t, err)
-	template := &x509.Certificate{
-		SerialNumber: big.NewInt(time.Now().UnixNano()), Subject: pkix.Name{CommonName: name},
-		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
-		NotBefore:   time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour), IsCA: isCA,
-		BasicConstraintsValid: true,
-		KeyUsage:              x509.KeyUsageDigitalSignature | x509.KeyUsageCertSign,
-		ExtKeyUsage:           []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
-	}
-	parent, signer := a.cert, a.key
-	if parent == nil {
-		parent, signer = template, private
-	}
-	der, err := x509.CreateCertificate(rand.Reader, template, parent, &private.PublicKey, signer)
-	require.NoError(a.t, err)
-	secret, err := x509.MarshalECPrivateKey(private)
-	require.NoError(a.t, err)
-	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})), string(
-		pem.EncodeToMemory(&pem.Block{Type: "EC PRIVATE KEY", Bytes: secret}))
-}
-
-// secrets is Credentials by name.
-type secrets map[string]lifecycle.Credential
-
-func (s secrets) Credential(_ context.Context, name string) (lifecycle.Credential, error) {
-	if c, ok := s[name]; ok {
-		return c, nil
-	}
-	return lifecycle.Credential{}, lifecycle.NotFound.Errorf("%s", name)
-}
 
 // etcdNode is a machine with etcd. Clients with certificates use its https URL, and the test's
 // writer its http URL.
@@ -110,8 +46,9 @@ func TestEtcd(t *testing.T) {
 	level.SkipUnlessFull(t, "waits for elections in real time")
 
 	e := startEtcd(t, buildCommand(t, "./etcdmember"), []string{"ncn-m001", "ncn-m002", "ncn-m003"},
-		"--heartbeat-interval", "300", "--election-timeout", "3000") // a machine under load is a normal machine
-	for _, test := range []struct {
+		"--heartbeat-interval", "300", "--election-timeout", "3000") // tolerates a busy machine
+
+	tests := []struct {
 		name string
 		run  func(*testing.T, *etcdNodes)
 	}{
@@ -119,7 +56,8 @@ func TestEtcd(t *testing.T) {
 		{"members are rebuilt under writes", testRebuildUnderWrites},
 		{"the leader hands over before its removal", testLeaderHandsOver},
 		{"other voters fail", testOtherVotersFail},
-	} {
+	}
+	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
 			began := time.Now()
 			test.run(t, e)
@@ -128,26 +66,35 @@ func TestEtcd(t *testing.T) {
 	}
 }
 
-// startEtcd starts a new cluster, whose members get further flags.
+// startEtcd starts a new cluster, and passes the flags to each member.
 func startEtcd(t *testing.T, binary string, names []string, flags ...string) *etcdNodes {
 	t.Helper()
 	dir := t.TempDir()
 	e := &etcdNodes{t: t, binary: binary, flags: flags, certs: dir}
+
 	ca := newAuthority(t)
-	cert, key := ca.issueCertificate("server", false)
+	cert, key := ca.issueCertificate("server")
 	for file, text := range map[string]string{"ca.crt": ca.pem, "server.crt": cert, "server.key": key} {
 		require.NoError(t, os.WriteFile(filepath.Join(dir, file), []byte(text), 0o600))
 	}
+
 	var endpoints []string
 	for _, name := range names {
-		n := &etcdNode{name: name, dir: filepath.Join(dir, name), peer: "http://127.0.0.1:" + freePort(t, "tcp"),
-			https: "https://127.0.0.1:" + freePort(t, "tcp"), http: "http://127.0.0.1:" + freePort(t, "tcp")}
-		e.nodes, endpoints = append(e.nodes, n), append(endpoints, n.https)
+		n := &etcdNode{
+			name:  name,
+			dir:   filepath.Join(dir, name),
+			peer:  "http://127.0.0.1:" + freePort(t, "tcp"),
+			https: "https://127.0.0.1:" + freePort(t, "tcp"),
+			http:  "http://127.0.0.1:" + freePort(t, "tcp"),
+		}
+		e.nodes = append(e.nodes, n)
+		endpoints = append(endpoints, n.https)
 	}
 	for _, n := range e.nodes {
 		e.startMember(n, "new")
 	}
-	cert, key = ca.issueCertificate("client", false)
+
+	cert, key = ca.issueCertificate("client")
 	e.client = lifecycle.Credential{Username: cert, Password: lifecycle.NewSecret(key)}
 	e.ca = lifecycle.Credential{Password: lifecycle.NewSecret(ca.pem)}
 	e.cluster = etcdv3.New(etcdv3.Config{
@@ -162,6 +109,7 @@ func (e *etcdNodes) startMember(n *etcdNode, state string) {
 	for _, node := range e.nodes {
 		all = append(all, node.name+"="+node.peer)
 	}
+
 	n.process = startProcess(e.t, n.dir+".log", e.binary, append([]string{
 		"--name", n.name, "--data-dir", n.dir,
 		"--listen-peer-urls", n.peer, "--initial-advertise-peer-urls", n.peer,
@@ -189,6 +137,7 @@ func (e *etcdNodes) Start(name string) error {
 			})
 		})
 	}
+
 	e.startMember(n, "existing")
 	return nil
 }
@@ -223,16 +172,17 @@ func (e *etcdNodes) waitHealthy() []etcd.Member {
 	return members
 }
 
-// I1: each member is rebuilt, one after another, while another process writes: no acknowledged
-// write is lost.
+// No acknowledged write is lost while the members are rebuilt one after another (invariant I1).
 func testRebuildUnderWrites(t *testing.T, e *etcdNodes) {
 	members := e.waitHealthy()
 	urls := []string{e.nodes[0].http, e.nodes[1].http, e.nodes[2].http}
 	writer := startProcess(t, filepath.Join(t.TempDir(), "acknowledged"), e.binary,
 		append([]string{"write"}, urls...)...)
+
 	for _, m := range members {
 		before := writer.countInLog(t, "\n")
 		waitUntil(t, "more writes", func() bool { return writer.countInLog(t, "\n") >= before+70 })
+
 		require.NoError(t, etcd.RemoveMemberSafely(t.Context(), e.cluster, m))
 		require.NoError(t, e.Erase(m.Name))
 		joined, err := etcd.AddMemberIfAbsent(t.Context(), e.cluster, m.Peer, m.ID)
@@ -242,12 +192,14 @@ func testRebuildUnderWrites(t *testing.T, e *etcdNodes) {
 		e.waitHealthy()
 	}
 	writer.stop(t)
+
 	out, err := exec.Command(e.binary, append([]string{"read"}, urls...)...).Output()
 	require.NoError(t, err)
 	kept := map[string]bool{}
 	for _, key := range strings.Fields(string(out)) {
 		kept[key] = true
 	}
+
 	log, err := os.ReadFile(writer.log)
 	require.NoError(t, err)
 	acknowledged := strings.Fields(string(log))
@@ -323,6 +275,7 @@ func testOtherVotersFail(t *testing.T, e *etcdNodes) {
 		require.ErrorContains(t, err, other.Name)
 	}
 	require.Error(t, err)
+
 	require.NoError(t, e.Resume(other.Name))
 	require.NoError(t, etcd.RemoveMemberSafely(t.Context(), e.cluster, m))
 	require.NoError(t, e.Erase(m.Name))
@@ -332,6 +285,7 @@ func testOtherVotersFail(t *testing.T, e *etcdNodes) {
 	_, err = etcd.AddMemberIfAbsent(ctx, once, m.Peer, m.ID)
 	require.ErrorIs(t, err, lifecycle.Unavailable)
 	require.ErrorContains(t, err, e.findMember(other.Name).https)
+
 	require.NoError(t, e.Start(other.Name))
 	_, err = etcd.AddMemberIfAbsent(t.Context(), e.cluster, m.Peer, m.ID)
 	require.NoError(t, err)

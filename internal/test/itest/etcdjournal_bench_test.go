@@ -40,35 +40,40 @@ func idleKind() job.Kind {
 		}
 		return p, nil
 	}
-	return job.Define(job.Definition[idleSpec, struct{}]{Rollout: func(
-		_ string, spec idleSpec, _ struct{},
-	) (*rollout.Rollout, error) {
+
+	newRollout := func(_ string, spec idleSpec, _ struct{}) (*rollout.Rollout, error) {
 		return &rollout.Rollout{
 			Hosts: spec.Hosts, Policy: rollout.Policy{MaxConcurrent: 100}, Plan: plan,
 			Planner: func(ctx context.Context, _ string, _, _ json.RawMessage) (*lifecycle.Plan, error) {
 				return plan(ctx, "")
 			},
 		}, nil
-	}})
+	}
+	return job.Define(job.Definition[idleSpec, struct{}]{Rollout: newRollout})
 }
 
-// TestEtcdJournalCost tells the time, the size and the requests of a large job, on three members
+// TestEtcdJournalCost measures the time, size and requests of a large job, on three members
 // that sync their disks.
 func TestEtcdJournalCost(t *testing.T) {
 	if *benchHosts == 0 {
 		t.Skip("make -C internal/test bench sets -journal.hosts")
 	}
+
 	e := startJournalEtcd(t, buildCommand(t, "./etcdmember"), 3, "--unsafe-no-fsync=false")
-	j, ctx := openJournal(t, e.journalConfig()), t.Context()
+	j := openJournal(t, e.journalConfig())
+	ctx := t.Context()
 	jobs := job.New(j, idleKind())
+
 	measure := func(what string, f func() error) {
 		requests, etcdCPU := e.sumMetric(t, requestsMetric), e.sumMetric(t, cpuMetric)
-		ownCPU, began := readCPUTime(t), time.Now()
+		ownCPU := readCPUTime(t)
+		began := time.Now()
 		require.NoError(t, f())
 		t.Logf("etcd journal: %s: %v; CPU time: controller %.2f s, members %.2f s; %.0f requests",
 			what, time.Since(began).Round(time.Millisecond), (readCPUTime(t) - ownCPU).Seconds(),
 			e.sumMetric(t, cpuMetric)-etcdCPU, e.sumMetric(t, requestsMetric)-requests)
 	}
+
 	var id string
 	measure(fmt.Sprintf("submit %d hosts", *benchHosts), func() (err error) {
 		id, err = jobs.Submit(ctx, idleSpec{hostNames(*benchHosts)})
@@ -76,9 +81,14 @@ func TestEtcdJournalCost(t *testing.T) {
 	})
 	measure("run the job", func() error { return jobs.Execute(ctx, id) })
 	measure("get the job", func() error { _, err := jobs.Get(ctx, id); return err })
-	for what, q := range map[string]journal.Query{
-		"open runs": {Open: true}, "one host": {Target: "nid000001"}, "the newest 20 runs": {Limit: 20}, "all runs": {},
-	} {
+
+	queries := map[string]journal.Query{
+		"open runs":          {Open: true},
+		"one host":           {Target: "nid000001"},
+		"the newest 20 runs": {Limit: 20},
+		"all runs":           {},
+	}
+	for what, q := range queries {
 		measure("find "+what, func() error { _, err := j.Find(ctx, q); return err })
 	}
 

@@ -36,8 +36,8 @@ func startJournalEtcd(t *testing.T, binary string, members int, flags ...string)
 	return e
 }
 
-// journalConfig returns the configuration of a new empty journal, over TLS. Its times are so long
-// that only a test ends them.
+// journalConfig returns the TLS configuration of a new, empty journal. Its lease and timeout are
+// long enough not to expire by accident.
 func (e *etcdNodes) journalConfig() etcdjournal.Config {
 	cfg := etcdjournal.Config{
 		Prefix: "/" + rand.Text() + "/", Lease: 20 * time.Second, Timeout: time.Minute,
@@ -56,7 +56,7 @@ func openJournal(t *testing.T, cfg etcdjournal.Config) *etcdjournal.Journal {
 	return j
 }
 
-// newClient returns a client of the first member, as etcdctl is one.
+// newClient returns a plain etcd client for the first member.
 func (e *etcdNodes) newClient(t *testing.T) *clientv3.Client {
 	t.Helper()
 	c, err := clientv3.New(clientv3.Config{Endpoints: []string{e.nodes[0].http}, Logger: zap.NewNop()})
@@ -73,10 +73,12 @@ func (e *etcdNodes) expireLease(t *testing.T, cfg etcdjournal.Config, target str
 	locks, err := c.Get(testContext(t), cfg.Prefix+"live/target/"+target, clientv3.WithPrefix())
 	require.NoError(t, err)
 	require.Len(t, locks.Kvs, 1)
+
 	id := clientv3.LeaseID(locks.Kvs[0].Lease)
 	lease, err := c.TimeToLive(testContext(t), id)
 	require.NoError(t, err)
 	require.Equal(t, cfg.Lease, time.Duration(lease.GrantedTTL)*time.Second, "etcd would end the lease after this time")
+
 	_, err = c.Revoke(testContext(t), id)
 	require.NoError(t, err)
 }
@@ -117,7 +119,8 @@ func TestEtcdJournal(t *testing.T) {
 	binary := buildCommand(t, "./etcdmember")
 	// A busy machine must not cause an election: the tests' own client does not retry its writes.
 	e := startJournalEtcd(t, binary, 3, "--heartbeat-interval", "300", "--election-timeout", "5000")
-	for _, test := range []struct {
+
+	tests := []struct {
 		name string
 		run  func(*testing.T, *etcdNodes)
 	}{
@@ -132,9 +135,11 @@ func TestEtcdJournal(t *testing.T) {
 		{"a wrong certificate is no outage", testWrongCertificate},
 		{"members", testJournalMembers},
 		{"no append fails while a member hangs", testMemberHangs},
-	} {
+	}
+	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) { test.run(t, e) })
 	}
+
 	t.Run("a full quota", func(t *testing.T) {
 		testFullQuota(t, startJournalEtcd(t, binary, 1, "--quota-backend-bytes", "2000000"))
 	})
@@ -143,7 +148,8 @@ func TestEtcdJournal(t *testing.T) {
 func testJournalConformance(t *testing.T, e *etcdNodes) {
 	run := func(name string, f func(journaltest.TB)) { t.Run(name, func(t *testing.T) { f(t) }) }
 	journaltest.Run(run, func(tb journaltest.TB) journaltest.Store {
-		t, cfg := tb.(*testing.T), e.journalConfig()
+		t := tb.(*testing.T)
+		cfg := e.journalConfig()
 		return journaltest.Store{
 			Open: func() journal.Journal { return openJournal(t, cfg) },
 			Crash: func(j journal.Journal) { // TestControllers kills processes
@@ -155,7 +161,7 @@ func testJournalConformance(t *testing.T, e *etcdNodes) {
 	})
 }
 
-// etcdRelay stands between a journal and one member.
+// etcdRelay is a TCP proxy between a journal and one member, which can drop responses.
 type etcdRelay struct {
 	url    string
 	marker atomic.Pointer[string] // the connection that next sends this text gets no further responses
@@ -169,6 +175,7 @@ func startEtcdRelay(t *testing.T, member *etcdNode) *etcdRelay {
 	require.NoError(t, err)
 	r := &etcdRelay{url: "http://" + listener.Addr().String()}
 	t.Cleanup(func() { _ = listener.Close(); r.closeConnections() })
+
 	go func() {
 		for {
 			client, err := listener.Accept()
@@ -196,6 +203,7 @@ func (r *etcdRelay) relayConnection(client net.Conn, addr string) {
 	if r.isDown.Load() {
 		return
 	}
+
 	var isMuted atomic.Bool
 	go func() {
 		_, _ = io.Copy(writerFunc(func(p []byte) (int, error) {
@@ -214,31 +222,33 @@ func (r *etcdRelay) relayConnection(client net.Conn, addr string) {
 	}), client)
 }
 
-// closeConnections closes all connections.
 func (r *etcdRelay) closeConnections() {
 	for conn := range r.conns.Range {
 		_ = conn.(net.Conn).Close()
 	}
 }
 
-// loseResponse calls write, whose request has the marker, and calls then once etcd has applied it.
+// loseResponse calls write, and drops the response to the request that contains marker. Once etcd
+// has applied the write, it calls unblock, which must make write return.
 func (r *etcdRelay) loseResponse(
-	t *testing.T, marker string, write func() error, isApplied func() bool, then func(),
+	t *testing.T, marker string, write func() error, isApplied func() bool, unblock func(),
 ) error {
 	t.Helper()
 	r.marker.Store(&marker)
 	result := make(chan error, 1)
 	go func() { result <- write() }()
+
 	waitUntil(t, "the write", isApplied)
 	require.Nil(t, r.marker.Load(), "the response was not lost")
-	then()
+	unblock()
 	return <-result
 }
 
 // openRelayed returns one journal behind a relay, and one with a direct connection.
 func openRelayed(t *testing.T, e *etcdNodes) (r *etcdRelay, relayed, direct *etcdjournal.Journal) {
 	t.Helper()
-	cfg, r := e.journalConfig(), startEtcdRelay(t, e.nodes[0])
+	cfg := e.journalConfig()
+	r = startEtcdRelay(t, e.nodes[0])
 	direct = openJournal(t, cfg)
 	cfg.Endpoints = []string{r.url}
 	return r, openJournal(t, cfg), direct
@@ -254,31 +264,35 @@ func testLostResponses(t *testing.T, e *etcdNodes) {
 	}
 
 	var lease journal.Lease
-	require.NoError(t, r.loseResponse(t, "second", func() (err error) {
+	acquire := func() (err error) {
 		lease, err = j.Acquire(ctx, "r1", "r1", "second")
 		return err
-	}, func() bool { return head().Owner == "second" }, r.closeConnections))
+	}
+	isAcquired := func() bool { return head().Owner == "second" }
+	require.NoError(t, r.loseResponse(t, "second", acquire, isAcquired, r.closeConnections))
 	require.EqualValues(t, 2, lease.Epoch)
 
 	intent := journal.Record{Type: journal.RecordIntent, Step: "wipe"}
-	require.NoError(t, r.loseResponse(t, "wipe", func() error { return j.Append(ctx, lease, intent) },
-		func() bool { return head().Rev == 2 }, r.closeConnections))
-	require.NoError(t, j.Append(ctx, lease, intent))
-	require.Equal(t, 3, countRecords(t, other, "r1"))
+	appendIntent := func() error { return j.Append(ctx, lease, intent) }
+	isAppended := func() bool { return head().Rev == 2 }
+	require.NoError(t, r.loseResponse(t, "wipe", appendIntent, isAppended, r.closeConnections))
+	require.NoError(t, appendIntent())
+	require.Equal(t, 3, countRecords(t, other, "r1"), "the plan and two intents")
 
 	countRequests := func() int { requests, _ := other.Signals(ctx, "r1"); return len(requests) }
-	require.NoError(t, r.loseResponse(t, "lunch", func() error {
-		return j.Signal(ctx, "r1", journal.Request{Reason: "lunch"})
-	},
-		func() bool { return countRequests() > 0 }, r.closeConnections))
+	signal := func() error { return j.Signal(ctx, "r1", journal.Request{Reason: "lunch"}) }
+	isSignaled := func() bool { return countRequests() > 0 }
+	require.NoError(t, r.loseResponse(t, "lunch", signal, isSignaled, r.closeConnections))
 	require.Equal(t, 1, countRequests())
 }
 
 func testUnknownOutcome(t *testing.T, e *etcdNodes) {
 	r, j, other := openRelayed(t, e)
-	lease, intent := beginRun(t, j, "r1"), journal.Record{Type: journal.RecordIntent, Step: "wipe"}
+	lease := beginRun(t, j, "r1")
+	intent := journal.Record{Type: journal.RecordIntent, Step: "wipe"}
 	ctx, interrupt := context.WithCancel(t.Context())
 	defer interrupt()
+
 	err := r.loseResponse(t, "wipe", func() error { return j.Append(ctx, lease, intent) },
 		func() bool { records, _ := other.Records(ctx, "r1"); return len(records) == 2 }, interrupt)
 	require.Equal(t, lifecycle.Unknown, lifecycle.KindOf(err), "%v", err)
@@ -286,6 +300,7 @@ func testUnknownOutcome(t *testing.T, e *etcdNodes) {
 
 	require.ErrorIs(t, j.CheckLease(t.Context(), lease), lifecycle.Conflict)
 	require.ErrorIs(t, j.Append(t.Context(), lease, intent), lifecycle.Conflict)
+
 	require.NoError(t, j.Release(t.Context(), lease))
 	lease, err = j.Acquire(t.Context(), "r1", "r1", "first")
 	require.NoError(t, err)
@@ -294,9 +309,11 @@ func testUnknownOutcome(t *testing.T, e *etcdNodes) {
 }
 
 func testFailedRelease(t *testing.T, e *etcdNodes) {
-	cfg, r := e.journalConfig(), startEtcdRelay(t, e.nodes[0])
+	cfg := e.journalConfig()
+	r := startEtcdRelay(t, e.nodes[0])
 	other := openJournal(t, cfg)
-	cfg.Endpoints, cfg.Timeout = []string{r.url}, 6*time.Second // two attempts, and far less than the lease
+	cfg.Endpoints = []string{r.url}
+	cfg.Timeout = 6 * time.Second // two attempts, and far less than the lease
 	j := openJournal(t, cfg)
 	released, kept := beginRun(t, j, "r1"), beginRun(t, j, "r2")
 
@@ -324,8 +341,10 @@ func testNewSession(t *testing.T, e *etcdNodes) {
 	cfg := e.journalConfig()
 	j := openJournal(t, cfg)
 	old := beginRun(t, j, "r1")
+
 	e.expireLease(t, cfg, "")
 	require.ErrorIs(t, j.CheckLease(t.Context(), old), lifecycle.Conflict)
+
 	lease, err := j.Acquire(t.Context(), "r1", "r1", "first")
 	require.NoError(t, err)
 	require.NoError(t, j.Release(t.Context(), old))
@@ -366,18 +385,24 @@ func testLargePlans(t *testing.T, e *etcdNodes) {
 }
 
 func testDamagedKeys(t *testing.T, e *etcdNodes) {
-	cfg, c, ctx := e.journalConfig(), e.newClient(t), testContext(t)
+	cfg := e.journalConfig()
+	c := e.newClient(t)
+	ctx := testContext(t)
 	j := openJournal(t, cfg)
 	lease := beginRun(t, j, "r1")
 	require.NoError(t, j.Append(ctx, lease, journal.Record{Type: journal.RecordResume}))
 	first := cfg.Prefix + "run/r1/record/0000000001"
-	for value, kind := range map[string]lifecycle.Kind{
-		`{`: lifecycle.Internal, `{"v":1,"run":"r1","rev":"one"}`: lifecycle.Internal,
-		`{"v":99}`: lifecycle.Precondition,
-	} {
+
+	wantByValue := map[string]lifecycle.Kind{
+		`{`:                              lifecycle.Internal,
+		`{"v":1,"run":"r1","rev":"one"}`: lifecycle.Internal,
+		`{"v":99}`:                       lifecycle.Precondition, // written by a newer version
+	}
+	for value, kind := range wantByValue {
 		_, putRecord := c.Put(ctx, first, value)
 		_, putHead := c.Put(ctx, cfg.Prefix+"live/open/r1", value)
 		require.NoError(t, errors.Join(putRecord, putHead))
+
 		_, err := j.Records(ctx, "r1")
 		require.ErrorIs(t, err, kind)
 		require.ErrorContains(t, err, first)
@@ -389,6 +414,7 @@ func testDamagedKeys(t *testing.T, e *etcdNodes) {
 			require.ErrorIs(t, heads[0].Err, kind)
 		}
 	}
+
 	_, err := c.Delete(ctx, first)
 	require.NoError(t, err)
 	_, err = j.Records(ctx, "r1")
@@ -400,12 +426,14 @@ func testDamagedKeys(t *testing.T, e *etcdNodes) {
 }
 
 func testSharedHostKeys(t *testing.T, e *etcdNodes) {
-	cfg, node := e.journalConfig(), lifecycle.Node{Name: "ncn-w001"}
+	cfg := e.journalConfig()
+	node := lifecycle.Node{Name: "ncn-w001"}
 	j, other := openJournal(t, cfg), openJournal(t, cfg)
 	for _, want := range [][]string{nil, {"ssh-ed25519 AAAA", "ssh-rsa BBBB"}, {"ssh-ed25519 CCCC"}} {
 		if want != nil {
 			require.NoError(t, j.SetHostKeys(t.Context(), node, want))
 		}
+
 		keys, err := other.HostKeys(t.Context(), node)
 		require.NoError(t, err)
 		require.Equal(t, want, keys)
@@ -417,7 +445,9 @@ func testWrongCertificate(t *testing.T, e *etcdNodes) {
 	cfg.Credentials.(secrets)[etcdjournal.CACredential] = lifecycle.Credential{
 		Password: lifecycle.NewSecret(newAuthority(t).pem),
 	}
+
 	_, err := openJournal(t, cfg).Find(t.Context(), journal.Query{})
+
 	require.ErrorIs(t, err, lifecycle.Denied)
 	require.ErrorContains(t, err, etcdjournal.CACredential)
 }
@@ -429,7 +459,9 @@ func testJournalMembers(t *testing.T, e *etcdNodes) {
 		_, client, _ := strings.Cut(e.findMember(m.Name).https, "://")
 		want = append(want, journal.Member{Name: m.Name, Addrs: []string{peer, client}, EtcdID: m.ID})
 	}
+
 	members, err := openJournal(t, e.journalConfig()).Members(t.Context())
+
 	require.NoError(t, err)
 	require.ElementsMatch(t, want, members)
 }
@@ -439,18 +471,24 @@ func testMemberHangs(t *testing.T, e *etcdNodes) {
 	lease := beginRun(t, j, "r1")
 	require.NoError(t, e.Pause("etcd-3"))
 	defer func() { require.NoError(t, e.Resume("etcd-3")) }()
+
 	for range len(e.nodes) { // the client takes the members in turn
 		require.NoError(t, j.Append(t.Context(), lease, journal.Record{Type: journal.RecordResume}))
 	}
+
 	require.Equal(t, 1+len(e.nodes), countRecords(t, j, "r1"))
 }
 
 func testFullQuota(t *testing.T, e *etcdNodes) {
-	j, ctx := openJournal(t, e.journalConfig()), testContext(t)
-	lease, err := beginRun(t, j, "r1"), error(nil)
+	j := openJournal(t, e.journalConfig())
+	ctx := testContext(t)
+	lease := beginRun(t, j, "r1")
+
+	var err error
 	for err == nil {
 		err = j.Append(ctx, lease, planRecord("r1", randomFacts(50_000)...))
 	}
+
 	require.ErrorAs(t, err, new(*journal.OutageError))
 	require.ErrorContains(t, err, "quota")
 	_, err = j.Acquire(ctx, "r2", "r2", "first")
@@ -460,6 +498,7 @@ func testFullQuota(t *testing.T, e *etcdNodes) {
 	heads, err := j.Find(ctx, journal.Query{})
 	require.NoError(t, err)
 	require.Len(t, heads, 1)
+
 	size, quota, err := j.SizeAndQuota(ctx)
 	require.ErrorAs(t, err, new(*journal.OutageError))
 	require.EqualValues(t, 2_000_000, quota)

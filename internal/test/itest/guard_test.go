@@ -10,11 +10,10 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// guard stands, under the name of each program that erases, in front of the real one on the PATH of
-// a node that is played on this machine. It lets pass what the wipe's script may say, on one loop
-// device that is backed by a file of the test's, and nothing else: what it does not know, it
-// refuses. The kernel is asked by the number of the device, not by its name. Its requests and
-// refusals are logged next to the images.
+// guard is a script that wraps each destructive program on the PATH of a simulated node. It allows
+// only the commands of the wipe script, on a single loop device that is backed by one of the test's
+// files. It identifies a device by its number, not its name, and logs all requests and refusals in
+// the image directory.
 const guard = `#!/bin/sh
 set -eu
 LC_ALL=C
@@ -95,8 +94,8 @@ done
 exec "$real/$name" "$@"
 `
 
-// guarded are the programs that a wipe may call and that change something. All but the first four
-// are refused whatever they are told: neither volume groups nor arrays exist here.
+// guarded lists the destructive programs that a wipe might call. Only the first four are ever
+// allowed to change anything, because the node has no volume groups or arrays.
 var guarded = []string{
 	"wipefs", "sgdisk", "umount", "perl", "vgchange", "vgremove", "mdadm", "sfdisk", "fdisk", "parted", "blkdiscard",
 	"dd", "shred", "dmsetup", "swapoff", "reboot",
@@ -108,6 +107,7 @@ func installGuard(t *testing.T, bin, images, actual string) {
 	for _, dir := range []string{bin, images, actual} {
 		require.Regexp(t, `^/[A-Za-z0-9/_.-]+$`, dir, "a path that needs no quotes")
 	}
+
 	text := strings.NewReplacer("@images@", images, "@real@", actual).Replace(guard)
 	for _, name := range guarded {
 		require.NoError(t, os.WriteFile(filepath.Join(bin, name), []byte(text), 0o755))
@@ -131,56 +131,102 @@ func TestGuard(t *testing.T) {
 	attach := func(dir, name string) string {
 		image := filepath.Join(dir, name)
 		createSparseFile(t, image, 1<<20)
-		dev := attachLoop(t, image, false)
+		dev := attachLoop(t, image)
 		t.Cleanup(func() { detachLoop(t, dev, image) })
 		return dev
 	}
-	mine, other, gone := attach(images, "a"), attach(elsewhere, "b"), attach(images, "c")
+	mine := attach(images, "a")
+	other := attach(elsewhere, "b")
+	gone := attach(images, "c")
 	require.NoError(t, os.Remove(images+"/c"))
 	require.NoError(t, os.Symlink(mine, dir+"/link"))
 	require.NoError(t, os.WriteFile(images+"/file", nil, 0o600))
 
-	ask := func(words ...string) (string, error) {
+	run := func(t *testing.T, words ...string) (string, error) {
 		out, err := exec.CommandContext(testContext(t), filepath.Join(bin, words[0]), words[1:]...).Output()
 		return strings.TrimSpace(string(out)), err
 	}
 	const unused = `sysopen(my $f, $ARGV[0], O_RDONLY | O_EXCL) or die "$ARGV[0]: $!\n"`
-	for _, words := range [][]string{
-		{"wipefs", "--all", mine}, {"wipefs", "--no-act", mine}, {"sgdisk", "--zap-all", mine},
-		{"perl", "-MFcntl", "-e", unused, mine},
-	} {
-		out, err := ask(words...)
-		require.NoError(t, err, words)
-		require.Equal(t, "would run "+strings.Join(words, " "), out)
+
+	allowed := map[string][]string{
+		"wipefs":              {"wipefs", "--all", mine},
+		"wipefs as a dry run": {"wipefs", "--no-act", mine},
+		"sgdisk":              {"sgdisk", "--zap-all", mine},
+		"the in-use check":    {"perl", "-MFcntl", "-e", unused, mine},
 	}
-	for _, words := range [][]string{
-		{"wipefs"}, {"wipefs", "--all"}, {"wipefs", mine}, {"wipefs", "--all", "--force", mine},
-		{"wipefs", "-af", mine}, {"wipefs", "--all", ""},
-		{"wipefs", "--all", other}, {"wipefs", "--all", gone}, {"wipefs", "--all", mine, other},
-		{"wipefs", "--all", other, mine},
-		{"wipefs", "--all", mine, mine}, {"wipefs", "--all", dir + "/link"}, {"wipefs", "--all", images + "/file"},
-		{"wipefs", "--all", images + "/a"},
-		{"wipefs", "--all", "/dev/vda"}, {"wipefs", "--all", "/dev/sda"}, {"wipefs", "--all", "/dev/null"},
-		{"wipefs", "--all", "/dev/loop-control"},
-		{"wipefs", "--all", "/dev/../" + mine}, {"wipefs", "--all", "/dev/./" + filepath.Base(mine)},
-		{"wipefs", "--all", filepath.Base(mine)}, {"wipefs", "--all", mine + "\n/dev/vda"},
-		{"sgdisk", "--zap-all", other}, {"sgdisk", "--zap", mine}, {"sgdisk", "-Z", mine},
-		{"sgdisk", "--zap-all", "--all", mine},
-		{"vgremove", "--force", "--yes", "metalvg0"}, {"vgchange", "--activate", "n", "metalvg0"},
-		{"mdadm", "--stop", mine},
-		{"perl", "-MFcntl", "-e", unused, other}, {"perl", "-MFcntl", "-e", unused, mine, other},
-		{"perl", "-MFcntl", "-e", unused + ";", mine},
-		{"perl", "-e", unused, mine}, {"perl", "-MFcntl", "-e", strings.Replace(unused, "RDONLY", "RDWR", 1), mine},
-		{"perl"},
-		{"umount", "--recursive", "/"}, {"umount", "--recursive", "/proc"}, {"umount", "--recursive", dir},
-		{"umount", "/"}, {"umount", "-a"}, {"umount"},
-		{"sfdisk", "--delete", mine}, {"blkdiscard", mine}, {"dd", "of=" + mine}, {"dd", "if=" + other, "of=/dev/null",
-			"count=1"}, {"dd", "if=/dev/zero", "of=" + mine}, {"dmsetup", "remove_all"}, {"swapoff", "-a"}, {"reboot"},
-	} {
-		out, err := ask(words...)
-		var exit *exec.ExitError
-		require.ErrorAs(t, err, &exit, "%q", words)
-		require.Equal(t, 99, exit.ExitCode(), "%q", words)
-		require.Empty(t, out, "%q", words)
+	for name, words := range allowed {
+		t.Run("allows "+name, func(t *testing.T) {
+			out, err := run(t, words...)
+
+			require.NoError(t, err)
+			require.Equal(t, "would run "+strings.Join(words, " "), out)
+		})
+	}
+
+	refused := map[string][]string{
+		"no arguments":            {"wipefs"},
+		"no device":               {"wipefs", "--all"},
+		"no option":               {"wipefs", mine},
+		"--force":                 {"wipefs", "--all", "--force", mine},
+		"short options":           {"wipefs", "-af", mine},
+		"an empty name":           {"wipefs", "--all", ""},
+		"a foreign device":        {"wipefs", "--all", other},
+		"a deleted image":         {"wipefs", "--all", gone},
+		"a foreign second device": {"wipefs", "--all", mine, other},
+		"a foreign first device":  {"wipefs", "--all", other, mine},
+		"a device twice":          {"wipefs", "--all", mine, mine},
+		"a symlink":               {"wipefs", "--all", dir + "/link"},
+		"a regular file":          {"wipefs", "--all", images + "/file"},
+		"the image file":          {"wipefs", "--all", images + "/a"},
+		"a virtio disk":           {"wipefs", "--all", "/dev/vda"},
+		"a SCSI disk":             {"wipefs", "--all", "/dev/sda"},
+		"a character device":      {"wipefs", "--all", "/dev/null"},
+		"loop-control":            {"wipefs", "--all", "/dev/loop-control"},
+		"two dots in the path":    {"wipefs", "--all", "/dev/../" + mine},
+		"a dot in the path":       {"wipefs", "--all", "/dev/./" + filepath.Base(mine)},
+		"a relative path":         {"wipefs", "--all", filepath.Base(mine)},
+		"a newline in the path":   {"wipefs", "--all", mine + "\n/dev/vda"},
+
+		"sgdisk on a foreign device": {"sgdisk", "--zap-all", other},
+		"sgdisk --zap":               {"sgdisk", "--zap", mine},
+		"sgdisk -Z":                  {"sgdisk", "-Z", mine},
+		"sgdisk with two options":    {"sgdisk", "--zap-all", "--all", mine},
+
+		"perl on a foreign device": {"perl", "-MFcntl", "-e", unused, other},
+		"perl on two devices":      {"perl", "-MFcntl", "-e", unused, mine, other},
+		"perl with more code":      {"perl", "-MFcntl", "-e", unused + ";", mine},
+		"perl without Fcntl":       {"perl", "-e", unused, mine},
+		"perl with write access":   {"perl", "-MFcntl", "-e", strings.Replace(unused, "RDONLY", "RDWR", 1), mine},
+		"perl without arguments":   {"perl"},
+
+		"umount of the root":       {"umount", "--recursive", "/"},
+		"umount of proc":           {"umount", "--recursive", "/proc"},
+		"umount of a directory":    {"umount", "--recursive", dir},
+		"umount without an option": {"umount", "/"},
+		"umount -a":                {"umount", "-a"},
+		"umount without arguments": {"umount"},
+
+		"dd to a device":           {"dd", "of=" + mine},
+		"dd from a foreign device": {"dd", "if=" + other, "of=/dev/null", "count=1"},
+		"dd of zeros":              {"dd", "if=/dev/zero", "of=" + mine},
+
+		"vgremove":   {"vgremove", "--force", "--yes", "metalvg0"},
+		"vgchange":   {"vgchange", "--activate", "n", "metalvg0"},
+		"mdadm":      {"mdadm", "--stop", mine},
+		"sfdisk":     {"sfdisk", "--delete", mine},
+		"blkdiscard": {"blkdiscard", mine},
+		"dmsetup":    {"dmsetup", "remove_all"},
+		"swapoff":    {"swapoff", "-a"},
+		"reboot":     {"reboot"},
+	}
+	for name, words := range refused {
+		t.Run("refuses "+name, func(t *testing.T) {
+			out, err := run(t, words...)
+
+			var exit *exec.ExitError
+			require.ErrorAs(t, err, &exit)
+			require.Equal(t, 99, exit.ExitCode(), "the exit status of a refusal")
+			require.Empty(t, out)
+		})
 	}
 }

@@ -29,7 +29,7 @@ const (
 	boardUUID   = "00112233-4455-4677-8899-aabbccddeeff"
 )
 
-// fixedCredential is Credentials with one fixed result.
+// fixedCredential implements [lifecycle.Credentials] with one credential for every name.
 type fixedCredential lifecycle.Credential
 
 func (c fixedCredential) Credential(context.Context, string) (lifecycle.Credential, error) {
@@ -40,9 +40,9 @@ func newCredential(user, password string) fixedCredential {
 	return fixedCredential{Username: user, Password: lifecycle.NewSecret(password)}
 }
 
-// chassis is what ipmi_sim calls for a machine: "get <what>…" prints "<what>:<value>", "set <what>
-// <value>…" does it. This machine shuts down when it is asked to, and a reset changes nothing,
-// whether it is on or off.
+// chassis is the script through which ipmi_sim controls its machine. "get NAME…" prints
+// "NAME:VALUE", and "set NAME VALUE…" changes the state. A shutdown turns the machine off, and a
+// reset has no effect.
 const chassis = `#!/bin/sh
 set -eu
 dir=$1
@@ -68,15 +68,16 @@ done
 // ipmiSimulator is OpenIPMI's ipmi_sim with one machine.
 type ipmiSimulator struct {
 	power.BMC
-	dir string // where its state is: "did" has a line for all that was done to the machine
+	dir string // holds the machine's state; the file "did" logs every change
 }
 
-// startSimulator starts one whose machine is off. Its GUID is boardUUID in the byte order of IPMI
-// v2.0 §20.8.
+// startSimulator starts ipmi_sim with its machine turned off. The GUID is boardUUID in the byte
+// order of IPMI v2.0 §20.8.
 func startSimulator(t *testing.T) ipmiSimulator {
 	t.Helper()
 	bin := findProgram(t, "ipmi_sim", "openipmi")
 	dir := t.TempDir()
+
 	write := func(name, text string, mode os.FileMode) {
 		require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(text), mode))
 	}
@@ -86,6 +87,7 @@ func startSimulator(t *testing.T) ipmiSimulator {
 	write("bmc.emu", "mc_setbmc 0x20\nmc_add 0x20 0 no-device-sdrs 0x23 9 8 0x9f 0x1291 0xf02\nsel_enable 0x20 1000 "+
 		"0x0a\nmc_enable 0x20\n", 0o600)
 	require.NoError(t, os.Mkdir(filepath.Join(dir, "state"), 0o700))
+
 	for try := range 3 { // the port may be taken in the meantime
 		port := freePort(t, "udp")
 		write("lan.conf", `name "bmc1"
@@ -105,6 +107,7 @@ user 2 true "`+bmcUser+`" "`+bmcPassword+`" admin 10 none md2 md5 straight
 `, 0o600)
 		p := startProcess(t, fmt.Sprintf("%s/log-%d", dir, try), bin, "-c", dir+"/lan.conf", "-f", dir+"/bmc.emu", "-s",
 			dir+"/state", "-n")
+
 		bmc := power.BMC{Name: bmcName, Host: "127.0.0.1:" + port}
 		ctl := ipmi.New(ipmi.Config{Credentials: newCredential(bmcUser, bmcPassword), Timeout: 2 * time.Second})
 		waitUntil(t, "ipmi_sim responds", func() bool {
@@ -115,13 +118,14 @@ user 2 true "`+bmcUser+`" "`+bmcPassword+`" admin 10 none md2 md5 straight
 			return ipmiSimulator{bmc, dir}
 		}
 	}
+
 	t.Fatal("ipmi_sim does not start")
 	return ipmiSimulator{}
 }
 
-// Against an implementation of IPMI that is not ours, the adapter passes the suite. Its known
-// differences: it does not speak suite 17, a cycle turns on a machine that is off, a reset of one
-// is ignored (by the script above), and the flags of the boot override are never marked valid.
+// The client passes the conformance suite against a third-party BMC. ipmi_sim has known deviations:
+// it does not support cipher suite 17, a power cycle turns on a machine that is off, a reset of
+// such a machine is ignored, and the boot flags are never marked valid.
 func TestIPMISimulator(t *testing.T) {
 	bmc := startSimulator(t).BMC
 	for name, suites := range map[string][]int{"suite 3": {3}, "suite 17, then 3": nil} {
@@ -133,34 +137,39 @@ func TestIPMISimulator(t *testing.T) {
 			})
 		})
 	}
-	_, err := ipmi.New(ipmi.Config{Credentials: newCredential(bmcUser, bmcPassword), CipherSuites: []int{17}}).State(
-		testContext(t), bmc)
+
+	only17 := ipmi.New(ipmi.Config{Credentials: newCredential(bmcUser, bmcPassword), CipherSuites: []int{17}})
+	_, err := only17.State(testContext(t), bmc)
 	require.Equal(t, lifecycle.Invalid, lifecycle.KindOf(err), "%v", err)
 	require.ErrorContains(t, err, "refuses cipher suite 17")
 }
 
 func TestIPMISimulatorRefuses(t *testing.T) {
 	bmc := startSimulator(t).BMC
-	for name, who := range map[string]fixedCredential{
+	tests := map[string]fixedCredential{
 		"wrong password": newCredential(bmcUser, "canary-secret"),
 		"no password":    newCredential(bmcUser, ""),
 		"unknown user":   newCredential("nobody", bmcPassword),
-	} {
+	}
+	for name, who := range tests {
 		t.Run(name, func(t *testing.T) {
 			ctl := ipmi.New(ipmi.Config{Credentials: who})
+
 			_, err := ctl.State(testContext(t), bmc)
 			require.Equal(t, lifecycle.Unauthenticated, lifecycle.KindOf(err), "%v", err)
 			require.NotContains(t, err.Error(), "canary")
+
 			err = ctl.Do(testContext(t), bmc, power.ActionOn)
 			require.Equal(t, lifecycle.Unauthenticated, lifecycle.KindOf(err), "%v", err)
 		})
 	}
+
 	state, err := ipmi.New(ipmi.Config{Credentials: newCredential(bmcUser, bmcPassword)}).State(testContext(t), bmc)
 	require.NoError(t, err)
 	require.Equal(t, power.Off, state)
 }
 
-// fakeBMC is our own BMC, what is behind it, and what it saw.
+// fakeBMC is a [fakebmc.Server] with its machine and the events that it has reported.
 type fakeBMC struct {
 	machine *powertest.Machine
 	srv     *fakebmc.Server
@@ -186,12 +195,13 @@ func startFakeBMC(t *testing.T, initial power.State) *fakeBMC {
 	})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, f.srv.Close()) })
+
 	f.host, f.port, err = net.SplitHostPort(f.srv.Addr())
 	require.NoError(t, err)
 	return f
 }
 
-// usedCipherSuites are the cipher suites of the sessions that were opened, each once.
+// usedCipherSuites returns the set of cipher suites with which sessions were opened.
 func (f *fakeBMC) usedCipherSuites() map[int]bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -212,7 +222,7 @@ func commandOutput(t *testing.T, path string, args ...string) string {
 	return strings.TrimSpace(string(out))
 }
 
-// The client that operators use sees a BMC in ours, bit for bit.
+// ipmitool prints the same output for the fake BMC as for a real one.
 func TestIPMIToolOnOurBMC(t *testing.T) {
 	tool := findProgram(t, "ipmitool", "ipmitool")
 	for _, suite := range []int{3, 17} {
@@ -225,6 +235,7 @@ func TestIPMIToolOnOurBMC(t *testing.T) {
 				t.Helper()
 				return commandOutput(t, tool, append(common[:len(common):len(common)], strings.Fields(words)...)...)
 			}
+
 			require.Regexp(t, `(?m)^System Power +: off$`, ipmitool("chassis status"))
 			require.Regexp(t, `(?m)^System GUID +: `+boardUUID+`$`, ipmitool("mc guid smbios"))
 			require.Equal(t, "Chassis Power Control: Up/On", ipmitool("power on"))
@@ -259,13 +270,17 @@ func TestIPMIToolOnOurBMC(t *testing.T) {
 			require.Contains(t, string(out), "Command not supported in present state")
 		})
 	}
-	f := startFakeBMC(t, power.On)
-	out, err := exec.CommandContext(testContext(t), tool, "-I", "lanplus", "-H", f.host, "-p", f.port, "-U", bmcUser,
-		"-P", "wrong", "-C", "17",
-		"power", "off").CombinedOutput()
-	require.Error(t, err)
-	require.Contains(t, string(out), "Unable to establish IPMI v2 / RMCP+ session")
-	require.Empty(t, f.machine.RecordedActions())
+
+	t.Run("wrong password", func(t *testing.T) {
+		f := startFakeBMC(t, power.On)
+
+		out, err := exec.CommandContext(testContext(t), tool, "-I", "lanplus", "-H", f.host, "-p", f.port,
+			"-U", bmcUser, "-P", "wrong", "-C", "17", "power", "off").CombinedOutput()
+
+		require.Error(t, err)
+		require.Contains(t, string(out), "Unable to establish IPMI v2 / RMCP+ session")
+		require.Empty(t, f.machine.RecordedActions())
+	})
 }
 
 // ipmitool reads the boot override that our client has written.
@@ -274,16 +289,24 @@ func TestIPMIToolReadsWhatWeWrote(t *testing.T) {
 	f := startFakeBMC(t, power.On)
 	ctl := ipmi.New(ipmi.Config{Credentials: newCredential(bmcUser, bmcPassword)})
 	bmc := power.BMC{Name: bmcName, Host: f.srv.Addr()}
-	for want, boot := range map[string]power.Boot{
-		"a004000000": {Device: power.PXE, EFI: true},
-		"e008000000": {Device: power.Disk, EFI: true, Persistent: true},
-		"8004000000": {Device: power.PXE},
-		"0000000000": {Device: power.DeviceNone},
-	} {
-		require.NoError(t, power.SetBoot(testContext(t), ctl, bmc, boot))
-		got := commandOutput(t, tool, "-I", "lanplus", "-H", f.host, "-p", f.port, "-U", bmcUser, "-P", bmcPassword,
-			"-C", "17", "chassis", "bootparam", "get", "5")
-		require.Contains(t, got, "Boot parameter data: "+want, "%v", boot)
+
+	tests := map[string]struct {
+		boot     power.Boot
+		wantData string
+	}{
+		"UEFI PXE":             {power.Boot{Device: power.PXE, EFI: true}, "a004000000"},
+		"persistent UEFI disk": {power.Boot{Device: power.Disk, EFI: true, Persistent: true}, "e008000000"},
+		"legacy PXE":           {power.Boot{Device: power.PXE}, "8004000000"},
+		"no override":          {power.Boot{Device: power.DeviceNone}, "0000000000"},
+	}
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			require.NoError(t, power.SetBoot(testContext(t), ctl, bmc, tt.boot))
+
+			got := commandOutput(t, tool, "-I", "lanplus", "-H", f.host, "-p", f.port, "-U", bmcUser, "-P", bmcPassword,
+				"-C", "17", "chassis", "bootparam", "get", "5")
+			require.Contains(t, got, "Boot parameter data: "+tt.wantData)
+		})
 	}
 }
 
@@ -298,10 +321,12 @@ func TestFreeIPMIOnOurBMC(t *testing.T) {
 					"-D", "LAN_2_0", "-h", f.srv.Addr(), "-u", bmcUser, "-p", bmcPassword, "-I", fmt.Sprint(suite),
 				}, flags...)...)
 			}
+
 			require.Equal(t, f.host+": on", ipmipower("--stat"))
 			require.Equal(t, f.host+": ok", ipmipower("--off"))
 			require.Equal(t, f.host+": off", ipmipower("--stat"))
 			require.Equal(t, f.host+": ok", ipmipower("--on", "--wait-until-on"))
+
 			require.Empty(t, cmp.Diff([]power.Action{power.ActionOff, power.ActionOn}, f.machine.RecordedActions()))
 			require.Equal(t, map[int]bool{suite: true}, f.usedCipherSuites())
 		})

@@ -20,7 +20,7 @@ func startSSHDWithShell(t *testing.T, shell string, lines ...string) *sshd {
 	t.Helper()
 	s := newSSHD(t, lines...)
 	s.writeFile(t, "passwd", "root:x:0:0::"+s.dir+":"+shell+"\nsshd:x:100:65534::/run/sshd:/usr/sbin/nologin\n")
-	s.through = []string{
+	s.wrapper = []string{
 		"unshare", "--mount", "sh", "-c", `mount --bind "$0" /etc/passwd && exec "$@"`, filepath.Join(s.dir, "passwd"),
 	}
 	s.start(t)
@@ -28,12 +28,13 @@ func startSSHDWithShell(t *testing.T, shell string, lines ...string) *sshd {
 }
 
 func TestSSHDLoginShells(t *testing.T) {
-	for shell, rc := range map[string]struct{ file, onExit string }{
+	tests := map[string]struct{ file, onExit string }{
 		"bash": {".bashrc", "trap 'echo Bye; exit 0' EXIT"},
 		"zsh":  {".zshenv", "zshexit() { echo Bye; }"},
 		"fish": {".config/fish/config.fish", "function bye --on-event fish_exit; echo Bye; end"},
 		"tcsh": {".tcshrc", "set backslash_quote"}, // has no exit hook, but can change its quoting
-	} {
+	}
+	for shell, rc := range tests {
 		t.Run(shell, func(t *testing.T) {
 			s := startSSHDWithShell(t, findProgram(t, shell, shell))
 			require.NoError(t, os.MkdirAll(filepath.Join(s.dir, filepath.Dir(rc.file)), 0o700))
@@ -57,14 +58,15 @@ func TestSSHDLoginShells(t *testing.T) {
 }
 
 func TestSSHDLoginsThatRunNoCommand(t *testing.T) {
-	for name, tt := range map[string]struct{ shell, config, bashrc, cause string }{
+	tests := map[string]struct{ shell, config, bashrc, cause string }{
 		"nologin":        {shell: "nologin", cause: "This account is currently not available"},
 		"forced command": {shell: "bash", config: "ForceCommand echo Please login as debian", cause: "login as debian"},
 		"question":       {shell: "bash", bashrc: "read -r answer", cause: "read the standard input"},
 		"exec zsh":       {shell: "bash", bashrc: "exec zsh", cause: "startup files"},
 		"exec fish":      {shell: "bash", bashrc: "exec fish", cause: "startup files"},
 		"exec tcsh":      {shell: "bash", bashrc: "exec tcsh", cause: "startup files"},
-	} {
+	}
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			if other, ok := strings.CutPrefix(tt.bashrc, "exec "); ok {
 				findProgram(t, other, other)

@@ -28,8 +28,8 @@ import (
 
 var networkSeed = flag.Uint64("network-seed", 0, "run the tests on a bad network with this seed alone")
 
-// lateness is the most by which a datagram is late on a bad network; so they overtake one another.
-const lateness = 400 * time.Millisecond
+// maxDelay is the longest delay of a datagram. Different delays reorder the datagrams.
+const maxDelay = 400 * time.Millisecond
 
 // Payload types of session setup (IPMI v2.0, table 13-16).
 const (
@@ -38,21 +38,21 @@ const (
 	rakp3       = 0x14
 )
 
-// badNetwork loses one in twelve datagrams, repeats one in six and delays one in four, each way, by
-// chance. Of what a client sends, only session setup is repeated: see TestRepeatedCommand.
+// badNetwork randomly loses one in twelve datagrams, duplicates one in six and delays one in four.
+// It duplicates the client's datagrams only during session setup: see TestRepeatedCommand.
 type badNetwork struct {
 	recovered atomic.Bool // all datagrams pass
 
 	mu     sync.Mutex
-	chance *rand.Rand
-	met    map[string]int
+	random *rand.Rand
+	counts map[string]int
 }
 
 func newBadNetwork(t *testing.T, seed uint64) *badNetwork {
-	n := &badNetwork{chance: rand.New(rand.NewPCG(seed, 623)), met: map[string]int{}}
+	n := &badNetwork{random: rand.New(rand.NewPCG(seed, 623)), counts: map[string]int{}}
 	t.Cleanup(func() {
 		t.Logf("seed %d: of %d datagrams %d were lost, %d repeated, %d late; again with -network-seed=%[1]d", seed,
-			n.met["all"], n.met["lost"], n.met["repeated"], n.met["late"])
+			n.counts["all"], n.counts["lost"], n.counts["repeated"], n.counts["late"])
 	})
 	return n
 }
@@ -60,25 +60,28 @@ func newBadNetwork(t *testing.T, seed uint64) *badNetwork {
 func (n *badNetwork) rule(p ipmirelay.Packet) ipmirelay.Verdict {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.met["all"]++
-	switch roll := n.chance.IntN(12); {
+	n.counts["all"]++
+
+	isSetup := p.Type == openSession || p.Type == rakp1 || p.Type == rakp3
+	mayDuplicate := !p.ToBMC || isSetup
+	switch roll := n.random.IntN(12); {
 	case n.recovered.Load():
 	case roll == 0:
-		n.met["lost"]++
+		n.counts["lost"]++
 		return ipmirelay.Verdict{Drop: true}
-	case roll <= 2 && (!p.ToBMC || p.Type == openSession || p.Type == rakp1 || p.Type == rakp3):
-		n.met["repeated"]++
-		return ipmirelay.Verdict{Duplicates: 1 + n.chance.IntN(2)}
+	case roll <= 2 && mayDuplicate:
+		n.counts["repeated"]++
+		return ipmirelay.Verdict{Duplicates: 1 + n.random.IntN(2)}
 	case roll <= 5:
-		n.met["late"]++
-		return ipmirelay.Verdict{Delay: time.Duration(n.chance.Int64N(int64(lateness)))}
+		n.counts["late"]++
+		return ipmirelay.Verdict{Delay: time.Duration(n.random.Int64N(int64(maxDelay)))}
 	}
 	return ipmirelay.Verdict{}
 }
 
 // reach calls f with a BMC that leads to target over the network. Datagrams that are on their way
 // when f returns are lost, so none arrives after reach has returned.
-func (n *badNetwork) reach(t *testing.T, target string, f func(far power.BMC)) {
+func (n *badNetwork) reach(t *testing.T, target string, f func(relayed power.BMC)) {
 	t.Helper()
 	relay, err := ipmirelay.New(target, n.rule)
 	require.NoError(t, err)
@@ -86,14 +89,14 @@ func (n *badNetwork) reach(t *testing.T, target string, f func(far power.BMC)) {
 	f(power.BMC{Name: bmcName, Host: relay.Addr()})
 }
 
-// runForEachSeed runs a test for each seed, all at once, beside the other tests that call it: they
-// wait, most of the time.
+// runForEachSeed runs a subtest for each seed. They all run concurrently, because they mostly wait.
 func runForEachSeed(t *testing.T, test func(t *testing.T, seed uint64)) {
 	t.Parallel()
 	seeds := []uint64{1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16}
 	if *networkSeed != 0 {
 		seeds = []uint64{*networkSeed}
 	}
+
 	var wg sync.WaitGroup
 	for _, seed := range seeds {
 		wg.Go(func() { // t.Parallel would limit how many seeds wait at once
@@ -103,7 +106,7 @@ func runForEachSeed(t *testing.T, test func(t *testing.T, seed uint64)) {
 	wg.Wait()
 }
 
-// recordedActions are the changes that were made to the simulator's machine, in order.
+// recordedActions returns the changes that were made to the simulator's machine, in order.
 func (s ipmiSimulator) recordedActions(t *testing.T) []string {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(s.dir, "did"))
@@ -114,7 +117,7 @@ func (s ipmiSimulator) recordedActions(t *testing.T) []string {
 	return strings.Split(strings.TrimSpace(string(text)), "\n")
 }
 
-// turnOnByHand turns the simulator's machine on, without a record.
+// turnOnByHand turns the simulator's machine on without recording an action.
 func (s ipmiSimulator) turnOnByHand(t *testing.T) {
 	t.Helper()
 	require.NoError(t, os.WriteFile(filepath.Join(s.dir, "power"), []byte("1"), 0o600))
@@ -133,16 +136,16 @@ func (s ipmiSimulator) currentState(t *testing.T) (state power.State) {
 	return state
 }
 
-// effects are what the simulator does for an action.
+// effects maps each action to the changes that the simulator records for it.
 var effects = map[power.Action][]string{
 	power.ActionOn: {"power 1"}, power.ActionOff: {"power 0"}, power.ActionReset: {"reset 1"},
 	power.ActionSoftOff: {"shutdown 1"},
 	power.ActionCycle:   {"power 0", "power 1"},
 }
 
-// On a network that loses, delays, repeats and reorders datagrams, what our client reports is
-// true: nil says that it was done, once; Unknown that it was done once or not at all; and any other
-// kind that it was not done. A query returns the right result or none.
+// The client's results stay accurate on a lossy network. nil means that the action happened once,
+// Unknown that it happened at most once, and any other kind that it did not happen. A query either
+// fails or returns the right state.
 func TestBadNetworkToIPMISimulator(t *testing.T) {
 	level.SkipUnlessFull(t, "waits for retransmissions in real time")
 
@@ -153,13 +156,15 @@ func TestBadNetworkToIPMISimulator(t *testing.T) {
 		}
 		network := newBadNetwork(t, seed)
 		ctl := ipmi.New(ipmi.Config{Credentials: newCredential(bmcUser, bmcPassword), CipherSuites: []int{3}})
-		chance := rand.New(rand.NewPCG(seed, 1))
+		random := rand.New(rand.NewPCG(seed, 1))
+
 		for range 2 {
 			actions := slices.Sorted(maps.Keys(effects))
-			action := actions[chance.IntN(len(actions))]
+			action := actions[random.IntN(len(actions))]
+
 			var state power.State
 			var err error
-			network.reach(t, s.Host, func(far power.BMC) { state, err = ctl.State(t.Context(), far) })
+			network.reach(t, s.Host, func(relayed power.BMC) { state, err = ctl.State(t.Context(), relayed) })
 			if err == nil {
 				require.Equal(t, s.currentState(t), state)
 			} else {
@@ -167,13 +172,14 @@ func TestBadNetworkToIPMISimulator(t *testing.T) {
 			}
 
 			before := len(s.recordedActions(t))
-			network.reach(t, s.Host, func(far power.BMC) { err = ctl.Do(t.Context(), far, action) })
+			network.reach(t, s.Host, func(relayed power.BMC) { err = ctl.Do(t.Context(), relayed, action) })
 			t.Logf("state %q, then %s: %q", state, action, lifecycle.KindOf(err))
-			s.currentState(t)
+			s.currentState(t) // waits until the simulator has handled all datagrams
 			seen := func() []string { return s.recordedActions(t)[before:] }
 			if action == power.ActionCycle && len(seen()) > 0 {
 				waitUntil(t, "the cycle is over", func() bool { return len(seen()) >= 2 })
 			}
+
 			switch done := seen(); lifecycle.KindOf(err) {
 			case "":
 				require.Equal(t, effects[action], done)
@@ -207,7 +213,7 @@ func (c *countingController) Do(ctx context.Context, bmc power.BMC, a power.Acti
 	return err
 }
 
-// The operations get over such a network: the machine ends in the state that was asked for.
+// Power operations reach the requested state despite a lossy network.
 //
 // Each seed runs one operation. Random losses can hit all three sends of a command, so the network
 // recovers before the last send.
@@ -223,6 +229,7 @@ func TestBadNetworkPowerOperations(t *testing.T) {
 		{"cycle", power.Cycle, power.On},
 		{"off", power.TurnOff, power.Off},
 	}
+
 	var early atomic.Int32
 	t.Cleanup(func() {
 		t.Logf("%d operations succeeded before the network recovered", early.Load())
@@ -230,10 +237,11 @@ func TestBadNetworkPowerOperations(t *testing.T) {
 			require.Positive(t, early.Load())
 		}
 	})
+
 	runForEachSeed(t, func(t *testing.T, seed uint64) {
-		v := operations[seed%uint64(len(operations))]
+		tt := operations[seed%uint64(len(operations))]
 		s := startSimulator(t)
-		if v.name != "on" {
+		if tt.name != "on" {
 			s.turnOnByHand(t)
 		}
 		network := newBadNetwork(t, seed)
@@ -245,27 +253,28 @@ func TestBadNetworkPowerOperations(t *testing.T) {
 			power.WithSettleTime(100 * time.Millisecond),
 			power.WithRetryInterval(time.Millisecond), // the simulator obeys at once
 		}
+
 		var err error
-		network.reach(t, s.Host, func(far power.BMC) { err = v.operation(t.Context(), ctl, far, opts...) })
+		network.reach(t, s.Host, func(relayed power.BMC) { err = tt.operation(t.Context(), ctl, relayed, opts...) })
 		if err == nil && !network.recovered.Load() {
 			early.Add(1)
 		}
+
 		state := s.currentState(t)
 		done := s.recordedActions(t)
-		t.Logf("%s: %v, %v", v.name, done, err)
+		t.Logf("%s: %v, %v", tt.name, done, err)
 		require.NoError(t, err)
-		require.Equal(t, v.ends, state)
+		require.Equal(t, tt.ends, state)
 		require.NotEmpty(t, done)
 	})
 }
 
-// A datagram that the network repeats is the same one, with the same number, and a BMC drops it
-// (IPMI v2.0 §6.12.11). Two known differences from that: neither ipmi_sim nor go-ipmi's server
-// does. Ours sends one all the same; a network that repeats it between there and such a BMC is out
-// of a client's reach.
+// A BMC should drop a datagram whose sequence number it has already seen (IPMI v2.0 §6.12.11), but
+// neither ipmi_sim nor go-ipmi's server does. The client can only guarantee that it sends each
+// datagram once.
 func TestRepeatedCommand(t *testing.T) {
 	logDuration(t)
-	for name, start := range map[string]func() (bmc string, done func() int){
+	tests := map[string]func() (bmc string, done func() int){
 		"ipmi_sim": func() (string, func() int) {
 			s := startSimulator(t)
 			return s.Host, func() int { return countEqual(s.recordedActions(t), "reset 1") }
@@ -274,7 +283,8 @@ func TestRepeatedCommand(t *testing.T) {
 			f := startFakeBMC(t, power.On)
 			return f.srv.Addr(), func() int { return len(f.machine.RecordedActions()) }
 		},
-	} {
+	}
+	for name, start := range tests {
 		t.Run(name, func(t *testing.T) {
 			bmc, done := start()
 			sent := map[[2]uint32]int{} // by session and sequence number
@@ -290,8 +300,10 @@ func TestRepeatedCommand(t *testing.T) {
 			})
 			require.NoError(t, err)
 			defer relay.Close()
+
 			ctl := ipmi.New(ipmi.Config{Credentials: newCredential(bmcUser, bmcPassword)})
 			require.NoError(t, ctl.Do(testContext(t), power.BMC{Name: bmcName, Host: relay.Addr()}, power.ActionReset))
+
 			mu.Lock()
 			defer mu.Unlock()
 			for seq, n := range sent {
@@ -303,21 +315,27 @@ func TestRepeatedCommand(t *testing.T) {
 	}
 }
 
-// A datagram of session setup that the network repeats may spoil the session: the BMC responds to
-// the second RAKP message 1 with another random number, and takes what follows for the wrong
-// password, or even for the wrong name. Nothing is done then, and the credential is not blamed.
-// Here every one is repeated, also of the second try.
+// A duplicate during session setup can break the session: the BMC responds to a second RAKP
+// message 1 with a new random number, and then reports a wrong password or user. The client must
+// not blame the credential. This test also duplicates the datagrams of the retry.
 func TestRepeatedSetup(t *testing.T) {
 	logDuration(t)
 	sim, fake := startSimulator(t), startFakeBMC(t, power.On)
-	for name, bmc := range map[string]struct{ host, says string }{
-		"ipmi_sim": {sim.Host, "off"}, "go-ipmi's server": {fake.srv.Addr(), "on"},
-	} {
-		for message, kinds := range map[byte][]lifecycle.Kind{
-			openSession: {""},
-			rakp1:       {"", lifecycle.Unavailable},
-			rakp3:       {"", lifecycle.Unavailable},
-		} {
+	bmcs := map[string]struct {
+		host  string
+		state power.State
+	}{
+		"ipmi_sim":         {sim.Host, power.Off},
+		"go-ipmi's server": {fake.srv.Addr(), power.On},
+	}
+	allowedKinds := map[byte][]lifecycle.Kind{ // "" means success
+		openSession: {""},
+		rakp1:       {"", lifecycle.Unavailable},
+		rakp3:       {"", lifecycle.Unavailable},
+	}
+
+	for name, bmc := range bmcs {
+		for message, kinds := range allowedKinds {
 			t.Run(fmt.Sprintf("%s, message %#x", name, message), func(t *testing.T) {
 				relay, err := ipmirelay.New(bmc.host, func(p ipmirelay.Packet) ipmirelay.Verdict {
 					if p.ToBMC && p.Type == message {
@@ -327,22 +345,23 @@ func TestRepeatedSetup(t *testing.T) {
 				})
 				require.NoError(t, err)
 				defer relay.Close()
+
 				ctl := ipmi.New(ipmi.Config{Credentials: newCredential(bmcUser, bmcPassword), CipherSuites: []int{3}})
 				state, err := ctl.State(testContext(t), power.BMC{Name: bmcName, Host: relay.Addr()})
+
 				t.Logf("%q, %v", state, err)
 				require.Contains(t, kinds, lifecycle.KindOf(err), "%v", err)
 				if err == nil {
-					require.Equal(t, power.State(bmc.says), state)
+					require.Equal(t, bmc.state, state)
 				}
 			})
 		}
 	}
 }
 
-// Debian's ipmitool sees through such a network what it would see of a BMC that is not ours: it
-// returns the right result or says that it cannot, and what was done was done once.
-// It is told not to repeat commands: those that it repeats it renumbers, and they have their
-// effect again, at every BMC.
+// Over a lossy network, ipmitool either fails or gets the right result from the fake BMC, and an
+// action happens at most once. Its retries are disabled, because it gives them new sequence
+// numbers, so any BMC would execute them again.
 func TestBadNetworkFromIPMITool(t *testing.T) {
 	level.SkipUnlessFull(t, "waits for retransmissions in real time")
 
@@ -351,19 +370,21 @@ func TestBadNetworkFromIPMITool(t *testing.T) {
 		network := newBadNetwork(t, seed)
 		for _, action := range []power.Action{power.ActionCycle, power.ActionReset} {
 			f := startFakeBMC(t, power.On)
-			ipmitool := func(word string) (said string, err error) {
-				network.reach(t, f.srv.Addr(), func(far power.BMC) {
-					host, port, _ := strings.Cut(far.Host, ":")
+			ipmitool := func(word string) (output string, err error) {
+				network.reach(t, f.srv.Addr(), func(relayed power.BMC) {
+					host, port, _ := strings.Cut(relayed.Host, ":")
 					var out []byte
 					out, err = exec.CommandContext(testContext(t), tool, "-I", "lanplus", "-H", host, "-p", port,
 						"-U", bmcUser, "-P", bmcPassword, "-C", "17", "-N", "1", "-R", "1", "power", word).Output()
-					said = strings.TrimSpace(string(out))
+					output = strings.TrimSpace(string(out))
 				})
-				return said, err
+				return output, err
 			}
-			if said, err := ipmitool("status"); err == nil && said != "" {
-				require.Equal(t, "Chassis Power is on", said)
+
+			if output, err := ipmitool("status"); err == nil && output != "" {
+				require.Equal(t, "Chassis Power is on", output)
 			}
+
 			_, err := ipmitool(string(action))
 			require.NoError(t, f.srv.Close()) // waits for a command that is being executed
 			done := f.machine.RecordedActions()

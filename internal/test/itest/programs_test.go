@@ -19,8 +19,8 @@ import (
 	"go.uber.org/goleak"
 )
 
-// TestMain lets tests that wait for most of their time, and say so by t.Parallel, wait beside one
-// another. The program is also the child of TestSSHDGigabyte and of TestAPIServer.
+// TestMain raises the parallelism, because the parallel tests mostly wait. The test binary also
+// serves as the child process of TestSSHDGigabyte and TestAPIServer.
 func TestMain(m *testing.M) {
 	flag.Parse()
 	if *streamFrom != "" {
@@ -29,12 +29,13 @@ func TestMain(m *testing.M) {
 	if *racerFlag != "" {
 		os.Exit(runRacer())
 	}
+
 	_ = flag.Set("test.parallel", "16")
 	goleak.VerifyTestMain(m)
 }
 
-// findProgram returns the path of a program of a Debian package. When install.sh could not download
-// the package, the test is skipped by the program's name.
+// findProgram returns the path of a program in a Debian package. It skips the test if install.sh
+// could not download the package.
 func findProgram(t *testing.T, name, pkg string) string {
 	t.Helper()
 	for _, candidate := range []string{name, "/usr/sbin/" + name, "/sbin/" + name} {
@@ -42,12 +43,18 @@ func findProgram(t *testing.T, name, pkg string) string {
 			return path
 		}
 	}
-	record, _ := os.ReadFile(".not-installed")
-	if slices.Contains(strings.Fields(string(record)), pkg) {
+
+	if downloadFailed(pkg) {
 		t.Skipf("SKIPPED %s: install.sh could not download the package %s", name, pkg)
 	}
 	t.Fatalf("%s is missing: run `bash internal/test/itest/install.sh` from the root of the repository", name)
 	return ""
+}
+
+// downloadFailed reports whether install.sh has recorded that it could not download a package.
+func downloadFailed(pkg string) bool {
+	record, _ := os.ReadFile(".not-installed")
+	return slices.Contains(strings.Fields(string(record)), pkg)
 }
 
 // buildCommand compiles a command, and returns its path.
@@ -59,8 +66,7 @@ func buildCommand(t *testing.T, pkg string) string {
 	return binary
 }
 
-// requireRoot refuses a user who may not do what these tests do, and a machine on which they must
-// not be done.
+// requireRoot fails the test unless it runs as root, on a machine that is not a management node.
 func requireRoot(t *testing.T) {
 	t.Helper()
 	require.Zero(t, os.Geteuid(), "these tests log in as root: run them as root, on a machine that may be lost")
@@ -71,7 +77,7 @@ func requireRoot(t *testing.T) {
 // so long.
 const patience = 3 * time.Minute
 
-// testContext returns a context for one test.
+// testContext returns the test's context with a timeout of patience.
 func testContext(t *testing.T) context.Context {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
@@ -79,8 +85,8 @@ func testContext(t *testing.T) context.Context {
 	return ctx
 }
 
-// withManualDeadline returns a context whose deadline passes when the test calls expire. A test can
-// so see a timeout right after an event, however long the event takes.
+// withManualDeadline returns a context whose deadline passes when the test calls expire. This lets
+// a test time out right after an event, however long the event takes.
 func withManualDeadline(t *testing.T) (ctx context.Context, expire func()) {
 	t.Helper()
 	ctx, expire = context.WithCancel(testContext(t))
@@ -107,6 +113,12 @@ func waitUntil(t *testing.T, what string, holds func() bool) {
 	require.Eventually(t, holds, patience, 10*time.Millisecond, what)
 }
 
+// logDuration logs the test's duration when it ends.
+func logDuration(t *testing.T) {
+	began := time.Now()
+	t.Cleanup(func() { t.Logf("took %.1f s", time.Since(began).Seconds()) })
+}
+
 // usedPorts counts the ports that freePort has tried.
 var usedPorts atomic.Int32
 
@@ -130,6 +142,7 @@ func freePort(t *testing.T, network string) string {
 			return port
 		}
 	}
+
 	t.Fatalf("no %s port is free", network)
 	return ""
 }
@@ -137,8 +150,8 @@ func freePort(t *testing.T, network string) string {
 // process is a program that a test started.
 type process struct {
 	cmd   *exec.Cmd
-	ended chan struct{} // closed when it has
-	log   string        // file with what it printed
+	ended chan struct{} // closed when the process has exited
+	log   string        // path of the file with its output
 }
 
 // startProcess runs a program until it is stopped, or until the test ends.
@@ -147,9 +160,11 @@ func startProcess(t *testing.T, log string, path string, args ...string) *proces
 	out, err := os.OpenFile(log, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
 	require.NoError(t, err)
 	defer out.Close()
+
 	p := &process{cmd: exec.Command(path, args...), ended: make(chan struct{}), log: log}
 	p.cmd.Stdout, p.cmd.Stderr = out, out
 	require.NoError(t, p.cmd.Start())
+
 	go func() {
 		_ = p.cmd.Wait()
 		close(p.ended)
@@ -158,11 +173,12 @@ func startProcess(t *testing.T, log string, path string, args ...string) *proces
 	return p
 }
 
-// stop ends the process, kindly at first.
+// stop interrupts the process, and kills it if it is still running after five seconds.
 func (p *process) stop(t *testing.T) {
 	t.Helper()
 	kill := time.AfterFunc(5*time.Second, func() { _ = p.cmd.Process.Kill() })
 	defer kill.Stop()
+
 	_ = p.cmd.Process.Signal(os.Interrupt)
 	select {
 	case <-p.ended:
@@ -180,7 +196,7 @@ func (p *process) hasExited() bool {
 	}
 }
 
-// countInLog counts how often a text is in what the process printed.
+// countInLog counts the occurrences of text in the output of the process.
 func (p *process) countInLog(t *testing.T, text string) int {
 	t.Helper()
 	log, err := os.ReadFile(p.log)
@@ -188,13 +204,13 @@ func (p *process) countInLog(t *testing.T, text string) int {
 	return strings.Count(string(log), text)
 }
 
-// parentPID returns the parent of a process; 0 when there is no such process, or it has ended and
-// nobody has looked yet.
+// parentPID returns the parent of a process, or 0 if the process is gone or a zombie.
 func parentPID(pid int) int {
 	stat, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat")
 	if err != nil {
 		return 0
 	}
+
 	_, rest, _ := strings.Cut(string(stat[strings.LastIndexByte(string(stat), ')'):]), " ")
 	fields := strings.Fields(rest)
 	if len(fields) < 2 || fields[0] == "Z" {
@@ -209,6 +225,7 @@ func (p *process) listChildren(t *testing.T) []int {
 	t.Helper()
 	entries, err := os.ReadDir("/proc")
 	require.NoError(t, err)
+
 	var pids []int
 	for _, e := range entries {
 		if pid, err := strconv.Atoi(e.Name()); err == nil && parentPID(pid) == p.cmd.Process.Pid {
@@ -218,13 +235,14 @@ func (p *process) listChildren(t *testing.T) []int {
 	return pids
 }
 
-// killChild ends one child of p. The handle is taken before the look at whose child it is, so that
-// no other process is meant.
+// killChild kills one child of p. It takes the handle before checking the parent, so that a reused
+// PID cannot make it kill another process.
 func (p *process) killChild(t *testing.T, child int) {
 	t.Helper()
 	handle, err := os.FindProcess(child)
 	require.NoError(t, err)
 	defer func() { _ = handle.Release() }()
+
 	if parentPID(child) == p.cmd.Process.Pid {
 		_ = handle.Kill()
 	}

@@ -29,7 +29,8 @@ func TestPyghmi(t *testing.T) {
 	findProgram(t, "fakebmc", "python3-pyghmi")
 	port := freePort(t, "udp")
 	p := startProcess(t, filepath.Join(t.TempDir(), "log"), "/usr/bin/python3", "-c", pyghmiOnLoopback, "--port", port)
-	bmc, login := power.BMC{Name: bmcName, Host: "127.0.0.1:" + port}, newCredential("admin", "password")
+	bmc := power.BMC{Name: bmcName, Host: "127.0.0.1:" + port}
+	login := newCredential("admin", "password")
 	waitUntil(t, "pyghmi responds", func() bool {
 		_, err := ipmi.New(ipmi.Config{Credentials: login, CipherSuites: []int{3}}).State(testContext(t), bmc)
 		return err == nil || p.hasExited()
@@ -40,6 +41,7 @@ func TestPyghmi(t *testing.T) {
 		Controller: ipmi.New(ipmi.Config{Credentials: login}), BMC: bmc, Timeout: 4 * time.Second,
 		NoCycle: true, ResetIgnored: true, LosesEFI: true, LosesPersist: true,
 	})
+
 	_, err := ipmi.New(ipmi.Config{Credentials: login, CipherSuites: []int{17}}).State(testContext(t), bmc)
 	require.ErrorIs(t, err, lifecycle.Invalid)
 }

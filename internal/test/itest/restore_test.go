@@ -10,21 +10,23 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// ncn.Backup and ncn.Restore themselves, unchanged: a node's files go through the real SSH server
-// and the real tar into the real S3 server. They are lost, and changed in every way that a restore
-// must see, and come back as they were.
+// ncn.Backup saves a node's files through the real sshd and tar to a real S3 server. ncn.Restore
+// then detects and repairs each kind of damage.
 func TestBackupAndRestoreOfANode(t *testing.T) {
 	logDuration(t)
 	n := startNode(t)
-	n.site.Exec, n.site.Backups = n.exec, startGateway(t).newStore(t) // this node gets a /root of its own
+	n.site.Exec = n.exec // runs the real backup script, because this node gets its own /root
+	n.site.Backups = startGateway(t).newStore(t)
 	_, initErr := backup.InitStore(t.Context(), n.site.Backups)
 	require.NoError(t, initErr)
-	var told []string
+
+	var progress []string
 	n.site.Observer = func(e lifecycle.Event) {
 		if e.Type == lifecycle.EventWait {
-			told = append(told, e.Detail)
+			progress = append(progress, e.Detail)
 		}
 	}
+
 	run := func(operation func() error) {
 		n.runs++
 		require.NoError(t, operation())
@@ -36,6 +38,7 @@ func TestBackupAndRestoreOfANode(t *testing.T) {
 find . -printf '%p %M %U:%G %l\n' | sort
 find . -type f -exec sha256sum {} + | sort`)
 	}
+
 	n.runInNamespace(t, `mount -t tmpfs -o mode=700 none /root
 cd /root
 mkdir -m 750 .ssh .ssh/keys .ssh/empty
@@ -48,21 +51,30 @@ ln -s /root/.ssh/large .ssh/absolute
 chown -h 12:34 .ssh/keys .ssh/id .ssh/large
 chmod 2770 .ssh/keys`)
 	before := files()
+
 	run(func() error { return ncn.Backup(testContext(t), host) })
 	run(restore)
-	require.Empty(t, told, "there is nothing to restore")
+	require.Empty(t, progress, "there is nothing to restore")
 
-	for _, damage := range []string{
-		"rm -r /root/.ssh", "chmod 700 /root/.ssh/keys", "chown 0 /root/.ssh/keys", "chmod 600 /root/.ssh/keys/id",
+	damages := []string{
+		"rm -r /root/.ssh",
+		"chmod 700 /root/.ssh/keys",
+		"chown 0 /root/.ssh/keys",
+		"chmod 600 /root/.ssh/keys/id",
 		"rmdir /root/.ssh/empty",
-		"ln -sfn large /root/.ssh/id", "rm /root/.ssh/absolute; touch /root/.ssh/absolute", "echo x >>/root/.ssh/large",
-	} {
+		"ln -sfn large /root/.ssh/id",
+		"rm /root/.ssh/absolute; touch /root/.ssh/absolute",
+		"echo x >>/root/.ssh/large",
+	}
+	for _, damage := range damages {
 		n.runInNamespace(t, damage)
 		require.NotEqual(t, before, files(), damage)
-		told = nil
+
+		progress = nil
 		run(restore)
 		require.Equal(t, before, files(), damage)
-		require.Len(t, told, 1, damage)
+		require.Len(t, progress, 1, damage)
 	}
-	require.Equal(t, []string{"the files of ncn-w001: added: 0, replaced: 1, the same: 2"}, told)
+
+	require.Equal(t, []string{"the files of ncn-w001: added: 0, replaced: 1, the same: 2"}, progress)
 }

@@ -3,6 +3,7 @@ package itest_test
 import (
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -10,37 +11,55 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// rows says where each fault that reaches a node, its BMC, its backup and its etcd member is
-// tested: by the row of the fault table in the reliability study, with the tests of the packages
-// first and those against real programs last. The text after a colon names a case in that
-// test's table.
+// rows maps rows of the reliability study's fault table to the tests that cover them. Unit tests
+// come first, and tests against real programs last. The text after a colon names a test case.
 var rows = map[string][]string{
-	"3 the program dies between a member's removal and its return": {"etcd.TestRemoveAndAddResumeAfterACrash"},
+	"3 the program dies between a member's removal and its return": {
+		"etcd.TestRemoveAndAddResumeAfterACrash",
+	},
 	"4 the response about a new member is lost": {
 		"etcd.TestLostResponses",
 		"etcd.TestOutcomeUnknown",
 	},
 	"7 duplicate members, members without a name": {
-		"etcd.TestRandomMembers", "etcd.TestCheckCanLeaveRefuses: a duplicate name", "etcd.TestFindMember",
+		"etcd.TestRandomMembers",
+		"etcd.TestCheckCanLeaveRefuses: a duplicate name",
+		"etcd.TestFindMember",
 	},
-	"8 another voter fails meanwhile": {"etcd.TestLeaveWaitsForOtherMembers", "etcd.TestJoinWithAnotherVoterDown",
-		"internal/test/itest.TestEtcd: other voters fail"},
-	"10 SSH is cut in the middle of a wipe": {"ncn/tests/rebuild.TestConnectionCutInTheMiddleOfAWipe",
+	"8 another voter fails meanwhile": {
+		"etcd.TestLeaveWaitsForOtherMembers",
+		"etcd.TestJoinWithAnotherVoterDown",
+		"internal/test/itest.TestEtcd: other voters fail",
+	},
+	"10 SSH is cut in the middle of a wipe": {
+		"ncn/tests/rebuild.TestConnectionCutInTheMiddleOfAWipe",
 		"ncn/sshrun.TestACutMidCommandIsUnknown",
-		"internal/test/itest.TestSSHDSessionIsKilled", "internal/test/itest.TestSSHDKilledInAStream",
-		"internal/test/itest.TestWipeBehindACutConnection"},
-	"11 SSH hangs": {"ncn/sshrun.TestAHungPeerIsDetected", "ncn/sshrun.TestTheContextEndsACommand",
-		"ncn/sshrun.TestAHandshakeThatHangsIsUnavailable", "ncn/sshrun.TestASilentConnectionIsReplaced",
+		"internal/test/itest.TestSSHDSessionIsKilled",
+		"internal/test/itest.TestSSHDKilledInAStream",
+		"internal/test/itest.TestWipeBehindACutConnection",
+	},
+	"11 SSH hangs": {
+		"ncn/sshrun.TestAHungPeerIsDetected",
+		"ncn/sshrun.TestTheContextEndsACommand",
+		"ncn/sshrun.TestAHandshakeThatHangsIsUnavailable",
+		"ncn/sshrun.TestASilentConnectionIsReplaced",
 		"internal/test/itest.TestSSHDDeadline",
-		"internal/test/itest.TestSSHDNeighboursOfAnAbandonedCommand"},
-	"12 another host key": {"ncn/sshrun.TestHostKeys", "ncn/sshrun.TestPinsAndRotation",
+		"internal/test/itest.TestSSHDNeighboursOfAnAbandonedCommand",
+	},
+	"12 another host key": {
+		"ncn/sshrun.TestHostKeys",
+		"ncn/sshrun.TestPinsAndRotation",
 		"ncn/tests/rebuild.TestRefusals: wrong host key",
-		"internal/test/itest.TestSSHDTrust", "internal/test/itest.TestSSHDKeepHostKeys",
-		"internal/test/itest.TestSSHDHostCertificates"},
-	"13 the right key, the wrong machine": {"ncn/tests/rebuild.TestRefusals: right key, wrong xname",
+		"internal/test/itest.TestSSHDTrust",
+		"internal/test/itest.TestSSHDKeepHostKeys",
+		"internal/test/itest.TestSSHDHostCertificates",
+	},
+	"13 the right key, the wrong machine": {
+		"ncn/tests/rebuild.TestRefusals: right key, wrong xname",
 		"internal/test/itest.TestScriptWipeRefuses",
 		"internal/test/itest.TestWipeRefusesLoopDevices: in another machine by now",
-		"internal/test/itest.TestWipeRefusesLoopDevices: in another machine in the last moment"},
+		"internal/test/itest.TestWipeRefusesLoopDevices: in another machine in the last moment",
+	},
 	"14 disks are renamed, appear, have no identity": {
 		"ncn/internal/disk.TestRandomMachines",
 		"ncn/internal/disk.TestSelectionDetectsChangedDisks",
@@ -50,9 +69,11 @@ var rows = map[string][]string{
 		"internal/test/itest.TestWipeRefusesLoopDevices: appeared in the last moment",
 		"internal/test/itest.TestWipeRefusesLoopDevices: without identity",
 	},
-	"15 lsblk knows of no file system where there is one": {"internal/test/itest.TestDisksAreProbed",
+	"15 lsblk knows of no file system where there is one": {
+		"internal/test/itest.TestDisksAreProbed",
 		"internal/test/itest.TestWipeRefusesLoopDevices: of a Ceph OSD",
-		"internal/test/itest.TestWipeRefusesLoopDevices: of two file systems"},
+		"internal/test/itest.TestWipeRefusesLoopDevices: of two file systems",
+	},
 	"16 a disk is mounted or held": {
 		"ncn/tests/rebuild.TestRefusals: a mounted disk",
 		"ncn/tests/rebuild.TestRefusals: a foreign volume group",
@@ -62,17 +83,28 @@ var rows = map[string][]string{
 		"internal/test/itest.TestWipeUnderPodsOfDaemonSets",
 	},
 	"17 the wipe fails at one of the disks": {
-		"ncn/tests/rebuild.TestRebuildStopsWhereADiskIsTaken", "internal/test/itest.TestWipeStopsWhereADiskIsTaken",
+		"ncn/tests/rebuild.TestRebuildStopsWhereADiskIsTaken",
+		"internal/test/itest.TestWipeStopsWhereADiskIsTaken",
 	},
-	"18 a BMC accepts a command and does nothing": {"power.TestVerbs", "power/ipmi.TestIgnoredCommand",
+	"18 a BMC accepts a command and does nothing": {
+		"power.TestVerbs",
+		"power/ipmi.TestIgnoredCommand",
 		"power/redfish.TestPersonality",
-		"ncn/tests/rebuild.TestFatalFaultsLeaveNoNodeArmed: the BMC never obeys"},
-	"19 a BMC is slow, or has no session left": {"power/ipmi.TestSessionSlots", "power/ipmi.TestConcurrent",
-		"power/ipmi.TestQueuedOperationHonorsContext", "power/ipmi.TestHangingBMC",
-		"power/redfish.TestOperationsAreSerializedPerBMC", "internal/test/itest.TestBadNetworkToIPMISimulator",
-		"internal/test/itest.TestBadNetworkPowerOperations", "internal/test/itest.TestBadNetworkFromIPMITool"},
+		"ncn/tests/rebuild.TestFatalFaultsLeaveNoNodeArmed: the BMC never obeys",
+	},
+	"19 a BMC is slow, or has no session left": {
+		"power/ipmi.TestSessionSlots",
+		"power/ipmi.TestConcurrent",
+		"power/ipmi.TestQueuedOperationHonorsContext",
+		"power/ipmi.TestHangingBMC",
+		"power/redfish.TestOperationsAreSerializedPerBMC",
+		"internal/test/itest.TestBadNetworkToIPMISimulator",
+		"internal/test/itest.TestBadNetworkPowerOperations",
+		"internal/test/itest.TestBadNetworkFromIPMITool",
+	},
 	"20 a soft power-off is ignored": {
-		"power.TestVerbs: soft first, ignored, then hard", "power.TestVerbs: soft first, force is refused",
+		"power.TestVerbs: soft first, ignored, then hard",
+		"power.TestVerbs: soft first, force is refused",
 	},
 	"26 an upload is torn": {
 		"backup.TestVerifyFindsDamage",
@@ -84,57 +116,100 @@ var rows = map[string][]string{
 		"internal/test/itest.TestS3WrongDigest",
 	},
 	"27 a store rejects checksums in trailers": {
-		"backup/s3store.TestRow27NoTrailers", "backup/s3store.TestConformanceOfDialects",
+		"backup/s3store.TestRow27NoTrailers",
+		"backup/s3store.TestConformanceOfDialects",
 	},
 	"28 an archive that must not be unpacked": {
-		"backup.TestCheckRefuses", "backup.FuzzCheck", "backup.TestCheckLimits", "backup.TestExtract",
+		"backup.TestCheckRefuses",
+		"backup.FuzzCheck",
+		"backup.TestCheckLimits",
+		"backup.TestExtract",
 		"backup.TestAllowLinksToRejectsEscapes",
 	},
 	"38 traversal": {
-		"bootsrv.TestHostilePaths", "bootsrv.TestHostileAttributes", "bootsrv.TestHostileFileNames",
+		"bootsrv.TestHostilePaths",
+		"bootsrv.TestHostileAttributes",
+		"bootsrv.TestHostileFileNames",
 		"bootsrv.FuzzRoute",
 	},
-	"39 SSRF": {"bootsrv.TestURLSourceRebinding", "bootsrv.TestURLSourceRedirects",
+	"39 SSRF": {
+		"bootsrv.TestURLSourceRebinding",
+		"bootsrv.TestURLSourceRedirects",
 		"bootsrv.TestURLSourceRefusesAddresses",
-		"bootsrv.TestEgressAddresses", "bootsrv/gitsource.TestFetchRefusesAddresses"},
-	"40 a hostile git repository": {"bootsrv/gitsource.TestFetchHostilePacks",
+		"bootsrv.TestEgressAddresses",
+		"bootsrv/gitsource.TestFetchRefusesAddresses",
+	},
+	"40 a hostile git repository": {
+		"bootsrv/gitsource.TestFetchHostilePacks",
 		"bootsrv/gitsource.TestFetchHostileObjects",
-		"bootsrv/gitsource.TestFetchEndlessServers", "bootsrv/gitsource.TestFetchRefusesURLs"},
-	"41 who a node is, behind proxies": {"bootsrv.TestIdentifyNode", "bootsrv.TestHostileHeaders"},
+		"bootsrv/gitsource.TestFetchEndlessServers",
+		"bootsrv/gitsource.TestFetchRefusesURLs",
+	},
+	"41 who a node is, behind proxies": {
+		"bootsrv.TestIdentifyNode",
+		"bootsrv.TestHostileHeaders",
+	},
 	"43 guessing passwords": {
-		"bootsrv.TestPasswordRate", "bootsrv.TestPasswordGlobalRateLimit", "bootsrv.TestHostileGuessing",
+		"bootsrv.TestPasswordRate",
+		"bootsrv.TestPasswordGlobalRateLimit",
+		"bootsrv.TestHostileGuessing",
 		"bootsrv.TestHostileSlowBody",
 	},
-	"44 secrets in logs, errors, arguments": {"..TestSecretIsNeverShown", "ncn/tests/rebuild.TestNoSecretInTheJournal",
-		"power/ipmi.TestPassword", "power/redfish.TestPassword",
-		"backup/s3store.TestSecretsStaySecret", "internal/test/itest.TestSSHDNothingInTheProcessList"},
-	"45 slow and giant requests": {"bootsrv.TestHostileSlowHeaders", "bootsrv.TestHostileSlowReaders",
+	"44 secrets in logs, errors, arguments": {
+		"..TestSecretIsNeverShown",
+		"ncn/tests/rebuild.TestNoSecretInTheJournal",
+		"power/ipmi.TestPassword",
+		"power/redfish.TestPassword",
+		"backup/s3store.TestSecretsStaySecret",
+		"internal/test/itest.TestSSHDNothingInTheProcessList",
+	},
+	"45 slow and giant requests": {
+		"bootsrv.TestHostileSlowHeaders",
+		"bootsrv.TestHostileSlowReaders",
 		"bootsrv.TestHostileUnsentBody",
-		"bootsrv.TestHostileRequests", "bootsrv.TestPasswordForeignPage"},
-	"46 hostile packages": {"bootsrv/rpmtar.TestConvertRefusesUnsafePackages", "bootsrv/rpmtar.TestConvertLimits",
-		"bootsrv/rpmtar.TestDamaged", "bootsrv/rpmtar.FuzzConvert",
-		"bootsrv.TestDownloadConvertsOnce", "bootsrv.TestDownloadConversionFails"},
+		"bootsrv.TestHostileRequests",
+		"bootsrv.TestPasswordForeignPage",
+	},
+	"46 hostile packages": {
+		"bootsrv/rpmtar.TestConvertRefusesUnsafePackages",
+		"bootsrv/rpmtar.TestConvertLimits",
+		"bootsrv/rpmtar.TestDamaged",
+		"bootsrv/rpmtar.FuzzConvert",
+		"bootsrv.TestDownloadConvertsOnce",
+		"bootsrv.TestDownloadConversionFails",
+	},
 }
 
-// Each row has its tests, by these names.
+// TestFaultRows checks that every test and case in rows still exists.
 func TestFaultRows(t *testing.T) {
 	require.Len(t, rows, 26)
-	for _, tests := range rows {
-		for _, name := range tests {
-			name, row, isRow := strings.Cut(name, ": ")
-			dot := strings.LastIndexByte(name, '.')
-			dir, test := filepath.Join("../../..", name[:dot]), name[dot+1:]
-			found := false
-			paths, err := filepath.Glob(filepath.Join(dir, "*_test.go"))
-			require.NoError(t, err)
-			for _, path := range paths {
-				text, err := os.ReadFile(path)
-				require.NoError(t, err)
-				_, body, ok := strings.Cut(string(text), "\nfunc "+test+"(")
-				body, _, _ = strings.Cut(body, "\nfunc ")
-				found = found || ok && (!isRow || strings.Contains(body, `"`+row+`"`))
+
+	for fault, references := range rows {
+		t.Run(fault, func(t *testing.T) {
+			for _, reference := range references {
+				assert.True(t, testExists(t, reference), "there is no %s", reference)
 			}
-			assert.True(t, found, "there is no %s %q in %s", test, row, dir)
-		}
+		})
 	}
+}
+
+// testExists looks for "package.Test" or "package.Test: case" in the source code.
+func testExists(t *testing.T, reference string) bool {
+	name, testCase, hasCase := strings.Cut(reference, ": ")
+	dot := strings.LastIndexByte(name, '.')
+	dir, test := name[:dot], name[dot+1:]
+	paths, err := filepath.Glob(filepath.Join("../../..", dir, "*_test.go"))
+	require.NoError(t, err)
+
+	return slices.ContainsFunc(paths, func(path string) bool {
+		text, err := os.ReadFile(path)
+		require.NoError(t, err)
+		_, body, found := strings.Cut(string(text), "\nfunc "+test+"(")
+		if !found {
+			return false
+		}
+
+		body, _, _ = strings.Cut(body, "\nfunc ")
+		return !hasCase || strings.Contains(body, `"`+testCase+`"`)
+	})
 }

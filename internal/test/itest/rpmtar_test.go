@@ -22,24 +22,28 @@ import (
 	"github.com/ncnkit/lifecycle/internal/test/level"
 )
 
-// buildRPM makes a package of a spec file, and returns its path.
+// buildRPM builds a package from a spec file, and returns its path.
 func buildRPM(ctx context.Context, t *testing.T, spec, payload string) string {
 	t.Helper()
 	dir := t.TempDir()
-	cmd := exec.CommandContext(ctx, findProgram(t, "rpmbuild", "rpm"), "-bb", "--define", "_topdir "+dir, "--define",
-		"_rpmdir "+dir,
-		"--define", "_rpmfilename made.rpm", "--define", "_binary_payload "+payload, "--define",
-		"__os_install_post %{nil}", spec)
+	cmd := exec.CommandContext(ctx, findProgram(t, "rpmbuild", "rpm"), "-bb",
+		"--define", "_topdir "+dir,
+		"--define", "_rpmdir "+dir,
+		"--define", "_rpmfilename made.rpm",
+		"--define", "_binary_payload "+payload,
+		"--define", "__os_install_post %{nil}",
+		spec)
 	out, err := cmd.CombinedOutput()
 	require.NoError(t, err, "%s", out)
 	return filepath.Join(dir, "made.rpm")
 }
 
-// readTarGz reads a tar.gz: a line per entry, by name.
+// readTarGz returns a one-line description of each entry in a tar.gz, by name.
 func readTarGz(t *testing.T, r io.Reader) map[string]string {
 	t.Helper()
 	zip, err := gzip.NewReader(r)
 	require.NoError(t, err)
+
 	all := map[string]string{}
 	for archive := tar.NewReader(zip); ; {
 		h, err := archive.Next()
@@ -47,6 +51,7 @@ func readTarGz(t *testing.T, r io.Reader) map[string]string {
 			return all
 		}
 		require.NoError(t, err)
+
 		sum := sha256.New()
 		size, err := io.Copy(sum, archive)
 		require.NoError(t, err)
@@ -57,12 +62,13 @@ func readTarGz(t *testing.T, r io.Reader) map[string]string {
 	}
 }
 
-// The converted package agrees with the output of rpm2archive, entry by entry. It has no
-// capabilities there.
+// The converted package matches the output of rpm2archive, entry by entry. File capabilities are
+// not compared, because rpm2archive omits them.
 func TestRPMArchive(t *testing.T) {
 	logDuration(t)
 	archive := findProgram(t, "rpm2archive", "rpm")
 	spec := filepath.Join("..", "..", "..", "bootsrv", "rpmtar", "testdata", "sample.spec")
+
 	for _, payload := range []string{"w.ufdio", "w9.gzdio", "w9.bzdio", "w6.xzdio", "w19.zstdio"} {
 		t.Run(payload, func(t *testing.T) {
 			rpm := buildRPM(testContext(t), t, spec, payload)
@@ -79,6 +85,7 @@ func TestRPMArchive(t *testing.T) {
 			defer f.Close()
 			var tarball bytes.Buffer
 			require.NoError(t, rpmtar.New(rpmtar.Config{}).Convert(testContext(t), f, &tarball))
+
 			require.Empty(t, cmp.Diff(want, readTarGz(t, &tarball)))
 		})
 	}
@@ -114,16 +121,24 @@ printf abc >z
 	f, err := os.Open(buildRPM(ctx, t, spec, "w1.zstdio"))
 	require.NoError(t, err)
 	defer f.Close()
+
 	r, w := io.Pipe()
 	defer r.Close()
 	go func() { w.CloseWithError(rpmtar.New(rpmtar.Config{MaxRatio: 1 << 20}).Convert(ctx, f, w)) }()
+
 	got := map[string]string{}
 	for name, line := range readTarGz(t, r) {
 		kind, _, _ := strings.Cut(line, " ")
 		_, rest, _ := strings.Cut(line, " -> ")
 		got[name] = kind + " " + rest[:strings.LastIndexByte(rest, ' ')]
 	}
-	require.Empty(t,
-		cmp.Diff(map[string]string{"opt/large/": "5  0", "opt/large/a": "0  6", "opt/large/b": "1 opt/large/a 0",
-			"opt/large/huge": "0  4294967297", "opt/large/l": "2 a 0", "opt/large/z": "0  3"}, got))
+	want := map[string]string{ // type flag, link target and size
+		"opt/large/":     "5  0",
+		"opt/large/a":    "0  6",
+		"opt/large/b":    "1 opt/large/a 0",
+		"opt/large/huge": "0  4294967297",
+		"opt/large/l":    "2 a 0",
+		"opt/large/z":    "0  3",
+	}
+	require.Empty(t, cmp.Diff(want, got))
 }

@@ -10,7 +10,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -34,7 +33,7 @@ func (ss *s3Server) contentConfig(t *testing.T) s3content.Config {
 	}
 }
 
-// putObject writes an object as an administrator does with a client of S3, over what is there.
+// putObject creates or replaces an object.
 func (ss *s3Server) putObject(ctx context.Context, s *s3store.Store, name string, data []byte) error {
 	if err := s.Delete(ctx, name); err != nil {
 		return err
@@ -42,54 +41,56 @@ func (ss *s3Server) putObject(ctx context.Context, s *s3store.Store, name string
 	return s.Put(ctx, name, strings.NewReader(string(data)))
 }
 
-// The suite of contents, over a real server. Names that a backup's key cannot have are written
-// where the server keeps them.
+// Package s3content passes the conformance suite against a real server. Objects whose names are
+// not valid backup keys are written directly to the server's directory.
 func TestS3ContentConformance(t *testing.T) {
-	for _, secure := range []bool{false, true} {
-		bootsrvtest.RunContent(t, func(bootsrvtest.TB) bootsrvtest.ContentHarness {
-			g := startGatewayWith(t, secure)
-			s := g.newStore(t)
-			return bootsrvtest.ContentHarness{Content: s3content.New(g.contentConfig(t)), Timeout: patience,
-				Put: func(ctx context.Context, name string, data []byte) error {
+	for _, scheme := range []string{"http", "https"} {
+		t.Run(scheme, func(t *testing.T) {
+			bootsrvtest.RunContent(t, func(bootsrvtest.TB) bootsrvtest.ContentHarness {
+				gateway := startGatewayWith(t, scheme)
+				s := gateway.newStore(t)
+				put := func(ctx context.Context, name string, data []byte) error {
 					if backup.CheckKey(name) == nil {
-						return g.putObject(ctx, s, name, data)
+						return gateway.putObject(ctx, s, name, data)
 					}
-					path := filepath.Join(g.dir, name)
+					path := filepath.Join(gateway.dir, name)
 					return errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, data, 0o600))
-				}}
+				}
+
+				content := s3content.New(gateway.contentConfig(t))
+				return bootsrvtest.ContentHarness{Content: content, Timeout: patience, Put: put}
+			})
 		})
 	}
 }
 
-// A large package, read whole by several at once and in parts, is what was stored.
+// Concurrent reads and range reads of a large object return the stored bytes.
 func TestS3ContentLargeObject(t *testing.T) {
 	const size, name = 64 << 20, "clientpkgs/rpm/large.rpm"
-	g := startGateway(t)
+	gateway := startGateway(t)
 	content := make([]byte, size)
 	_, _ = rand.NewChaCha8([32]byte{7}).Read(content)
-	require.NoError(t, g.putObject(testContext(t), g.newStore(t), name, content))
-	c := s3content.New(g.contentConfig(t))
+	require.NoError(t, gateway.putObject(testContext(t), gateway.newStore(t), name, content))
+	c := s3content.New(gateway.contentConfig(t))
 	ctx := testContext(t)
-	var wg sync.WaitGroup
-	errs := make([]error, 4)
+
 	began := time.Now()
-	for i := range errs {
-		wg.Go(func() {
-			f, err := c.Open(ctx, name)
-			if err != nil {
-				errs[i] = err
-				return
-			}
-			defer f.Body.Close()
-			got, err := io.ReadAll(f.Body)
-			if err == nil && string(got) != string(content) {
-				err = fmt.Errorf("read %d bytes that differ", len(got))
-			}
-			errs[i] = err
-		})
-	}
-	wg.Wait()
-	require.NoError(t, errors.Join(errs...))
+	require.NoError(t, runConcurrently(4, func(int) error {
+		f, err := c.Open(ctx, name)
+		if err != nil {
+			return err
+		}
+		defer f.Body.Close()
+
+		got, err := io.ReadAll(f.Body)
+		if err != nil {
+			return err
+		}
+		if !bytes.Equal(got, content) {
+			return fmt.Errorf("read %d bytes that differ", len(got))
+		}
+		return nil
+	}))
 	t.Logf("4 x 64 MiB out of versitygw: %.0f MB/s", 4*size/time.Since(began).Seconds()/1e6)
 
 	f, err := c.Open(ctx, name)
@@ -103,9 +104,10 @@ func TestS3ContentLargeObject(t *testing.T) {
 		require.NoError(t, err)
 		require.True(t, bytes.Equal(part, content[at:at+100_000]))
 	}
+
 	// The object is replaced while it is read: the rest must not come from the new version.
 	content[0] ^= 1
-	require.NoError(t, g.putObject(ctx, g.newStore(t), name, content))
+	require.NoError(t, gateway.putObject(ctx, gateway.newStore(t), name, content))
 	_, err = f.Body.Seek(40<<20, io.SeekStart)
 	require.NoError(t, err)
 	_, err = io.ReadFull(f.Body, part)
@@ -113,24 +115,32 @@ func TestS3ContentLargeObject(t *testing.T) {
 	require.ErrorContains(t, err, "changed")
 }
 
-// The head of a cluster whose bucket or keys are wrong tells nodes to ask again, and its operator
-// why.
+// A wrong bucket or key is reported as Unavailable, so that nodes retry. The message has the fix.
 func TestS3ContentRefused(t *testing.T) {
-	g := startGateway(t)
-	for why, change := range map[string]func(*s3content.Config){
+	gateway := startGateway(t)
+
+	mistakesByAdvice := map[string]func(*s3content.Config){
 		"make the bucket":       func(c *s3content.Config) { c.Bucket = "another" },
 		"check the credentials": func(c *s3content.Config) { c.Credentials = s3Keys{s3User, "another secret"} },
-	} {
-		cfg := g.contentConfig(t)
-		change(&cfg)
-		c := s3content.New(cfg)
-		_, err := c.Open(testContext(t), "kickstarts/a.ks")
-		requireKind(t, lifecycle.Unavailable, err)
-		require.ErrorContains(t, err, why)
-		_, err = c.List(testContext(t), "kickstarts")
-		requireKind(t, lifecycle.Unavailable, err)
-		requireKind(t, lifecycle.Unavailable, c.(bootsrv.Storer).Store(testContext(t), "clientpkgs/tar/a.tar.gz",
-			func(w io.Writer) error { _, err := w.Write([]byte("x")); return err }))
 	}
-	require.Empty(t, g.listFiles(t))
+	for why, change := range mistakesByAdvice {
+		t.Run(why, func(t *testing.T) {
+			cfg := gateway.contentConfig(t)
+			change(&cfg)
+			c := s3content.New(cfg)
+
+			_, err := c.Open(testContext(t), "kickstarts/a.ks")
+			requireKind(t, lifecycle.Unavailable, err)
+			require.ErrorContains(t, err, why)
+
+			_, err = c.List(testContext(t), "kickstarts")
+			requireKind(t, lifecycle.Unavailable, err)
+
+			write := func(w io.Writer) error { _, err := w.Write([]byte("x")); return err }
+			err = c.(bootsrv.Storer).Store(testContext(t), "clientpkgs/tar/a.tar.gz", write)
+			requireKind(t, lifecycle.Unavailable, err)
+		})
+	}
+
+	require.Empty(t, gateway.listFiles(t))
 }

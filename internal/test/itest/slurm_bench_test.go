@@ -50,16 +50,12 @@ type rebootCost struct {
 	ownRPCs, allRPCs int
 }
 
-// since returns the time until the last node has a job again, and the mean idle time of a node,
-// both counted from start.
-func (c rebootCost) since(start time.Time, withoutFirst bool) (duration, idle float64) {
-	disruptions := c.disruptions
-	if withoutFirst {
-		disruptions = disruptions[1:]
-	}
-	for _, o := range disruptions {
-		duration = max(duration, o.to.Sub(start).Seconds())
-		idle += min(o.to.Sub(o.from), o.to.Sub(start)).Seconds()
+// summarizeDisruptions returns the seconds until the last node has a job again, and the mean idle
+// time of a node, both counted from start.
+func summarizeDisruptions(disruptions []disruption, start time.Time) (duration, idle float64) {
+	for _, gap := range disruptions {
+		duration = max(duration, gap.to.Sub(start).Seconds())
+		idle += min(gap.to.Sub(gap.from), gap.to.Sub(start)).Seconds()
 	}
 	return duration, idle / float64(len(disruptions))
 }
@@ -70,34 +66,24 @@ func TestSlurmRebootCost(t *testing.T) {
 	if *slurmRounds == 0 {
 		t.Skip("a benchmark: run it with -slurm.rounds=3")
 	}
+
 	for round := range *slurmRounds {
 		var asap, ours rebootCost
 		t.Run("ASAP", func(t *testing.T) { asap = measureReboot(t, rebootASAP) })
 		t.Run("session", func(t *testing.T) { ours = measureReboot(t, rebootBySession) })
 		require.False(t, t.Failed())
-		peerTime, peerIdle := asap.since(asap.began, false)
-		ourTime, ourIdle := ours.since(ours.verified, true)
-		wholeTime, wholeIdle := ours.since(ours.began, false)
-		t.Logf(
-			"slurm reboot, round %d: after the verification %.0f s against %.0f s (%.2f), idle per node %.1f s against "+
-				"%.1f s (%.2f); with the verification %.0f s (%.2f), idle %.1f s (%.2f); no job killed; "+
-				"own RPCs %d against %d, all RPCs %d against %d",
-			round+1,
-			ourTime,
-			peerTime,
-			ourTime/peerTime,
-			ourIdle,
-			peerIdle,
-			ourIdle/peerIdle,
-			wholeTime,
-			wholeTime/peerTime,
-			wholeIdle,
-			wholeIdle/peerIdle,
-			ours.ownRPCs,
-			asap.ownRPCs,
-			ours.allRPCs,
-			asap.allRPCs,
-		)
+
+		peerTime, peerIdle := summarizeDisruptions(asap.disruptions, asap.began)
+		ourTime, ourIdle := summarizeDisruptions(ours.disruptions[1:], ours.verified) // without the first node
+		wholeTime, wholeIdle := summarizeDisruptions(ours.disruptions, ours.began)
+		t.Logf("slurm reboot, round %d: after the verification %.0f s against %.0f s (%.2f), "+
+			"idle per node %.1f s against %.1f s (%.2f); "+
+			"with the verification %.0f s (%.2f), idle %.1f s (%.2f); no job killed; "+
+			"own RPCs %d against %d, all RPCs %d against %d",
+			round+1, ourTime, peerTime, ourTime/peerTime,
+			ourIdle, peerIdle, ourIdle/peerIdle,
+			wholeTime, wholeTime/peerTime, wholeIdle, wholeIdle/peerIdle,
+			ours.ownRPCs, asap.ownRPCs, ours.allRPCs, asap.allRPCs)
 	}
 }
 
@@ -115,6 +101,7 @@ func rebootBySession(l *slurmLab) (verified time.Time) {
 		WLM: slurm.New(slurm.Config{Runner: l}), Journal: journal.NewMemory(),
 	}}
 	c.useRecipe()
+
 	require.NoError(l.t, crus.Run(l.t.Context(), c.session, lifecycle.WithObserver(func(e lifecycle.Event) {
 		if e.Type == lifecycle.EventEnd && verified.IsZero() {
 			verified = e.Time
@@ -132,6 +119,7 @@ func measureReboot(t *testing.T, reboot func(*slurmLab) time.Time) (cost rebootC
 	var offAt sync.Map
 	l.bootTime = benchBoot
 	l.whileOff = func(node string) { offAt.Store(node, time.Now()) }
+
 	l.writeFile("stream", jobStream)
 	l.runShell("sbatch -o /dev/null --array=1-1000 stream")
 	defer func() {
@@ -144,36 +132,39 @@ func measureReboot(t *testing.T, reboot func(*slurmLab) time.Time) (cost rebootC
 	l.runShell("sdiag --reset")
 	cost.began = time.Now()
 	cost.verified = reboot(l)
+
 	for _, node := range nodes {
-		var o disruption
+		var gap disruption
 		require.Eventually(t, func() bool {
 			off, isOff := offAt.Load(node)
 			if isOff {
-				o = l.findDisruption(node, off.(time.Time))
+				gap = l.findDisruption(node, off.(time.Time))
 			}
-			return !o.to.IsZero()
+			return !gap.to.IsZero()
 		}, 10*time.Minute, time.Second, "a job on %s after its reboot", node)
-		cost.disruptions = append(cost.disruptions, o)
+		cost.disruptions = append(cost.disruptions, gap)
 	}
 	slices.SortFunc(cost.disruptions, func(a, b disruption) int { return a.to.Compare(b.to) })
 	cost.ownRPCs, cost.allRPCs = l.countRPCs()
+
 	require.Equal(t, benchNodes, l.countBoots())
 	require.Empty(t, l.killed)
 	return cost
 }
 
 // findDisruption returns the gap between a node's jobs in which the node went off.
-func (l *slurmLab) findDisruption(node string, off time.Time) (o disruption) {
+func (l *slurmLab) findDisruption(node string, off time.Time) (gap disruption) {
 	for _, end := range l.readTimes(node + ".ends") {
 		if end.Before(off) {
-			o.from = end
+			gap.from = end
 		}
 	}
+
 	starts := l.readTimes(node + ".starts")
 	if i := slices.IndexFunc(starts, off.Before); i >= 0 {
-		o.to = starts[i]
+		gap.to = starts[i]
 	}
-	return o
+	return gap
 }
 
 func (l *slurmLab) readTimes(file string) (times []time.Time) {
@@ -195,6 +186,7 @@ var (
 func (l *slurmLab) countRPCs() (own, all int) {
 	out, err := l.newCommand(l.t.Context(), "sdiag").Output()
 	require.NoError(l.t, err)
+
 	for _, found := range rpcCount.FindAllStringSubmatch(string(out), -1) {
 		count, _ := strconv.Atoi(found[2])
 		all += count

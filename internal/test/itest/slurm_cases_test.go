@@ -21,7 +21,7 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-// Things happen to nodeA; nodeB is the control.
+// The tests inject faults on nodeA; nodeB is the control.
 const nodeA, nodeB = "gpu-a01", "cn2"
 
 // slurmCase is a session for two nodes of a real Slurm.
@@ -40,12 +40,19 @@ func startCase(t *testing.T, conf ...string) *slurmCase {
 	}}
 }
 
-// runUpgrade runs the session, and checks that exactly these nodes fail and that no job is killed.
-func (c *slurmCase) runUpgrade(wantFailed ...string) (message string) {
+// runUpgrade runs the session, and checks that no node fails and that no job is killed.
+func (c *slurmCase) runUpgrade() {
+	c.t.Helper()
+	c.runUpgradeWantFailed()
+}
+
+// runUpgradeWantFailed is like runUpgrade, but exactly the given nodes must fail.
+func (c *slurmCase) runUpgradeWantFailed(wantFailed ...string) (message string) {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(c.t.Context(), 8*time.Minute)
 	defer cancel()
 	err := crus.Run(ctx, c.session)
+
 	var failed []string
 	if listed, ok := errors.AsType[*crus.NodesError](err); ok {
 		require.Empty(c.t, listed.Deferred)
@@ -56,6 +63,7 @@ func (c *slurmCase) runUpgrade(wantFailed ...string) (message string) {
 		require.NoError(c.t, err, "%s%s", c.showNode(nodeA), c.showNode(nodeB))
 	}
 	require.Equal(c.t, wantFailed, failed, "%v", err)
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	require.Empty(c.t, c.killed)
@@ -90,7 +98,9 @@ func TestBoot(t *testing.T) {
 		t.Run("ReturnToService"+value, func(t *testing.T) { // nodeB boots quickly, nodeA slowly
 			c := startCase(t, "ReturnToService="+value, "SlurmdTimeout=20")
 			c.whileOff = onlyOnNodeA(func() { c.waitForNodeText(nodeA, "State=DOWN") })
+
 			c.runUpgrade()
+
 			c.requireInService()
 		})
 	}
@@ -99,24 +109,30 @@ func TestBoot(t *testing.T) {
 func TestRunningJobAndEpilog(t *testing.T) {
 	c := startCase(t, "Epilog=@/epilog")
 	c.runJob(nodeA, pastTheDrain)
+
 	c.runUpgrade()
+
 	c.requireInService()
 }
 
 // A node with a suspended job is IDLE. Its AllocMem is 0 unless Slurm counts memory.
 func TestSuspendedJob(t *testing.T) {
 	t.Parallel()
-	for name, conf := range map[string][]string{
-		"CR_Core": nil, "CR_Core_Memory": {"SelectTypeParameters=CR_Core_Memory"},
-		"linear": {"SelectType=select/linear", "SelectTypeParameters="},
-	} {
+	tests := map[string][]string{
+		"CR_Core":        nil,
+		"CR_Core_Memory": {"SelectTypeParameters=CR_Core_Memory"},
+		"linear":         {"SelectType=select/linear", "SelectTypeParameters="},
+	}
+	for name, conf := range tests {
 		t.Run(name, func(t *testing.T) {
 			c := startCase(t, conf...)
 			c.runJob(nodeA, untilCanceled)
 			defer c.cancelJobs(nodeA)
 			c.runShell("scontrol suspend $(squeue -h -o %i)")
 			c.session.DrainTimeout = 10 * time.Second
-			c.runUpgrade(nodeA)
+
+			c.runUpgradeWantFailed(nodeA)
+
 			c.requireInService()
 		})
 	}
@@ -128,7 +144,9 @@ func TestAdminSetNodeDown(t *testing.T) {
 		t.Run("ReturnToService"+value, func(t *testing.T) {
 			c := startCase(t, "ReturnToService="+value)
 			c.updateNode("State=DOWN Reason='bad DIMM, ticket 4711'")
+
 			c.runUpgrade()
+
 			c.requireDrainedFor("bad DIMM, ticket 4711")
 		})
 	}
@@ -138,7 +156,9 @@ func TestUntouchedNodeStaysDown(t *testing.T) {
 	c := startCase(t)
 	c.updateNode("State=DOWN Reason='ticket 4711'")
 	c.session.Boot = refusingBoot{c.session.Boot}
+
 	require.Error(t, crus.Run(t.Context(), c.session))
+
 	require.Regexp(t, ` State=DOWN .* Reason=ticket 4711`, c.showNode(nodeA))
 }
 
@@ -149,14 +169,18 @@ func (refusingBoot) Start(context.Context, string, string, []string) error { ret
 
 func TestAdminDrain(t *testing.T) {
 	t.Parallel()
-	for name, reason := range map[string]string{
-		"plain": "ticket 4711", "lines": "ticket 4711\nState=IDLE second line",
-		"keys": "ticket 4711 job=42 State=IDLE [me@site]",
-	} {
+	tests := map[string]string{
+		"plain": "ticket 4711",
+		"lines": "ticket 4711\nState=IDLE second line",
+		"keys":  "ticket 4711 job=42 State=IDLE [me@site]",
+	}
+	for name, reason := range tests {
 		t.Run(name, func(t *testing.T) {
 			c := startCase(t)
 			c.updateNode("State=DRAIN Reason='" + reason + "'")
+
 			c.runUpgrade()
+
 			c.requireDrainedFor("ticket 4711")
 		})
 	}
@@ -165,19 +189,24 @@ func TestAdminDrain(t *testing.T) {
 func TestAdminDrainsDuringBoot(t *testing.T) {
 	c := startCase(t)
 	c.whileOff = onlyOnNodeA(func() { c.updateNode("State=DRAIN Reason='ticket 4711'") })
+
 	c.runUpgrade()
+
 	c.requireDrainedFor("ticket 4711")
 }
 
 func TestCommentLooksLikeFields(t *testing.T) {
 	c := startCase(t)
 	c.updateNode("Comment='at the last fault: State=MIXED AllocMem=64000'")
+
 	c.runUpgrade()
 }
 
 func TestHiddenPartition(t *testing.T) {
 	c := startCase(t, "PartitionName=batch Nodes=ALL Default=YES Hidden=YES")
+
 	c.runUpgrade()
+
 	c.requireInService()
 }
 
@@ -185,12 +214,14 @@ func TestMaintenanceReservation(t *testing.T) {
 	c := startCase(t)
 	c.runShell("scontrol create reservation StartTime=now Duration=60 Users=root Flags=MAINT,IGNORE_JOBS Nodes=ALL")
 	c.waitForNodeText(nodeA, "MAINT")
+
 	c.runUpgrade()
+
 	c.requireInService()
 }
 
-// BOS turns a node off some polls after its session was created. Meanwhile somebody resumes the
-// node, and a job begins before the session looks again.
+// BOS turns a node off several polls after its session was created. In the meantime, an
+// administrator resumes the node, and a job starts before the next poll.
 func TestResumedBeforePowerOff(t *testing.T) {
 	c := startCase(t)
 	wlm := &pausableWLM{WLM: c.session.WLM}
@@ -203,7 +234,9 @@ func TestResumedBeforePowerOff(t *testing.T) {
 		c.waitForNodeText(nodeA, "upgrading-boot-session-failed")
 	})
 	defer c.cancelJobs(nodeA)
-	c.runUpgrade(nodeA)
+
+	c.runUpgradeWantFailed(nodeA)
+
 	require.NotEmpty(t, c.jobsOn(nodeA))
 }
 
@@ -224,7 +257,9 @@ func TestRebootASAPPending(t *testing.T) {
 	c := startCase(t)
 	c.runJob(nodeA, pastTheDrain)
 	c.runShell("scontrol reboot ASAP nextstate=RESUME " + nodeA)
+
 	c.runUpgrade()
+
 	c.requireInService()
 }
 
@@ -233,7 +268,9 @@ func TestRebootPending(t *testing.T) {
 	c := startCase(t)
 	c.runJob(nodeA, pastTheDrain)
 	c.runShell("scontrol reboot " + nodeA)
+
 	c.runUpgrade()
+
 	c.requireInService()
 }
 
@@ -247,7 +284,9 @@ func TestInvalidRegistration(t *testing.T) {
 		c.conf = strings.Replace(c.conf, "RealMemory=100", "RealMemory=90000000", 1)
 		c.restartController()
 	})
-	message := c.runUpgrade(nodeA)
+
+	message := c.runUpgradeWantFailed(nodeA)
+
 	if strings.Contains(c.showNode(nodeA), "Reason=Low RealMemory") {
 		require.Regexp(t, `INVALID_REG\S*: Low RealMemory`, message)
 		return
@@ -266,8 +305,10 @@ func TestJobHangsInCompleting(t *testing.T) {
 	c.waitForNodeText(nodeA, "COMPLETING")
 	c.session.Spec = crus.Spec{Nodes: nodeA, UpgradeStepSize: 1, WorkloadManagerType: "slurm"}
 	c.session.DrainTimeout = 10 * time.Second
-	require.Regexp(t, `job 10000 is still COMPLETING.*State=DOWN Reason=hung_proc`, c.runUpgrade(nodeA))
+
+	require.Regexp(t, `job 10000 is still COMPLETING.*State=DOWN Reason=hung_proc`, c.runUpgradeWantFailed(nodeA))
 	require.Zero(t, c.countBoots())
+
 	c.updateNode("State=DOWN Reason=hung_proc")
 	c.runUpgrade()
 	require.Equal(t, 1, c.countBoots())
@@ -277,19 +318,23 @@ func TestJobHangsInCompleting(t *testing.T) {
 func TestRetryOfFailedNode(t *testing.T) {
 	c := startCase(t)
 	c.updateNode("State=FAIL Reason='upgrading-time-out-wlm-waiting 1234'")
+
 	c.runUpgrade()
+
 	c.requireInService()
 }
 
 func TestUnknownNodeInList(t *testing.T) {
 	c := startCase(t)
+
 	nodes, err := c.session.WLM.NodeStates(t.Context(), []string{nodeA, "gone7", nodeB})
+
 	require.NoError(t, err)
 	require.Empty(t, nodes[1].State)
 	require.NotEmpty(t, nodes[2].State)
 }
 
-// munged is away while the session waits for a job.
+// munged is unreachable while the session is waiting for a job.
 func TestMungeRestart(t *testing.T) {
 	c := startCase(t)
 	c.runJob(nodeA, "[ ! -e "+c.filePath("recovered")+" ]")
@@ -301,17 +346,20 @@ func TestMungeRestart(t *testing.T) {
 		c.writeFile("recovered", "")
 		assert.NoError(t, err)
 	})
+
 	c.runUpgrade()
 }
 
-// A checker like NHC keeps a reason that it did not write, so only its exit status tells.
+// A checker like NHC keeps a reason that it did not write, so only its exit status shows a failure.
 func TestHealthCheckFailsOnNewImage(t *testing.T) {
 	c := startCase(t)
 	c.session.Health = direct.Shell{Runner: c}.HealthCheckFunc(
 		`[ "$NODE" != ` + nodeA + ` ] || { printf 'ERROR: "/scratch" [ro]\n(not mounted)\n'; exit 1; }`)
 	c.session.HealthGrace = time.Second
-	c.runUpgrade(nodeA)
+
+	c.runUpgradeWantFailed(nodeA)
 	require.Regexp(t, `\+FAIL.* Reason=.*/scratch ro not mounted`, c.showNode(nodeA))
+
 	c.session.Health = nil
 	c.session.Spec = crus.Spec{Nodes: nodeA, UpgradeStepSize: 1, WorkloadManagerType: "slurm"}
 	c.runUpgrade()

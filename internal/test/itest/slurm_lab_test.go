@@ -31,14 +31,14 @@ func nextSlurmPort() int32 { return 12_000 + slurmPorts.Add(1) }
 // where they work here. The lab is a slurm.Runner and a crus.Boot: a slurmd that is started
 // with -b says that its machine has just booted.
 type slurmLab struct {
-	t     *testing.T
-	dir   string
-	conf  string
-	ctld  *process
-	life  int               // of slurmctld
-	names map[string]string // Slurm's names by xname, where they differ
-	calls atomic.Int64      // of scontrol and squeue
-	fails atomic.Int64      // calls that have failed
+	t      *testing.T
+	dir    string
+	conf   string
+	ctld   *process
+	starts int               // how often slurmctld has been started
+	names  map[string]string // Slurm's names by xname, where they differ
+	calls  atomic.Int64      // of scontrol and squeue
+	fails  atomic.Int64      // calls that have failed
 
 	bootTime  time.Duration
 	broken    string            // a node that does not come back
@@ -62,12 +62,14 @@ func startSlurm(t *testing.T, names []string, lines ...string) *slurmLab {
 			"RealMemory=100", name, nextSlurmPort()))
 	}
 	l := startSlurmctld(t, lines...)
+
 	for _, name := range names {
 		require.NoError(t, os.Mkdir(l.filePath(name), 0o700))
 		l.startNode(name)
 	}
 	l.running.Go(func() { l.serveRebootProgram(names) })
 	t.Cleanup(l.running.Wait)
+
 	for _, name := range names {
 		l.waitForNodeText(name, "State=IDLE ")
 	}
@@ -84,9 +86,23 @@ func startSlurmctld(t *testing.T, lines ...string) *slurmLab {
 		t: t, dir: dir, names: map[string]string{}, slurmds: map[string]*process{},
 		statuses: map[string]crus.BootState{}, bootTime: 3 * time.Second,
 	}
+
 	require.NoError(t, os.Mkdir(l.filePath("jobs"), 0o700))
 	l.writeFile("munge.key", rand.Text()+rand.Text())
 	l.writeFile("cgroup.conf", "CgroupPlugin=autodetect\n")
+	l.writeHookPrograms()
+	l.conf = newSlurmConf(lines)
+
+	startProcess(t, l.filePath("munged.log"), findProgram(t, "munged", "munge"), "--foreground", "--force",
+		"--key-file="+l.filePath("munge.key"), "--socket="+l.filePath("munge.socket"),
+		"--pid-file="+l.filePath("munged.pid"), "--seed-file="+l.filePath("munge.seed"))
+	l.waitUntil("munged", func() bool { _, err := os.Stat(l.filePath("munge.socket")); return err == nil })
+	l.restartController()
+	return l
+}
+
+// writeHookPrograms writes the scripts for RebootProgram, ResumeProgram and Epilog.
+func (l *slurmLab) writeHookPrograms() {
 	// Slurm 26.05 does not give slurmd's environment to the RebootProgram.
 	l.writeFile("reboot", `#!/bin/sh
 p=$$
@@ -99,31 +115,38 @@ touch @/reboot.$LAB_NODE
 `)
 	l.writeFile("resume", "#!/bin/sh\ntouch @/woken\n")
 	l.writeFile("epilog", "#!/bin/sh\nf=@/jobs/$SLURMD_NODENAME.epilog\necho $$ >$f\nsleep 8\nrm $f\n")
-	defaults := strings.Fields(
-		fmt.Sprintf(`ClusterName=itest SlurmctldHost=localhost(127.0.0.1) SlurmctldPort=%d SlurmUser=root
-		AuthInfo=socket=@/munge.socket StateSaveLocation=@ SlurmdSpoolDir=@/%%n SlurmctldPidFile=@/slurmctld.pid SlurmdPidFile=@/%%n.pid
-		ProctrackType=proctrack/linuxproc MpiDefault=none MailProg=/bin/true RebootProgram=@/reboot SlurmdParameters=config_overrides
-		SelectType=select/cons_tres SelectTypeParameters=CR_Core SchedulerParameters=sched_interval=1,batch_sched_delay=0`, nextSlurmPort()))
+}
+
+const slurmDefaults = `
+	ClusterName=itest SlurmctldHost=localhost(127.0.0.1) SlurmctldPort=%d SlurmUser=root
+	AuthInfo=socket=@/munge.socket StateSaveLocation=@ SlurmdSpoolDir=@/%%n
+	SlurmctldPidFile=@/slurmctld.pid SlurmdPidFile=@/%%n.pid
+	ProctrackType=proctrack/linuxproc MpiDefault=none MailProg=/bin/true
+	RebootProgram=@/reboot SlurmdParameters=config_overrides
+	SelectType=select/cons_tres SelectTypeParameters=CR_Core
+	SchedulerParameters=sched_interval=1,batch_sched_delay=0`
+
+// newSlurmConf merges lines into the defaults. A line with an empty value removes the setting.
+func newSlurmConf(lines []string) string {
+	var conf []string
+	defaults := strings.Fields(fmt.Sprintf(slurmDefaults, nextSlurmPort()))
 	byKey := map[string]string{"PartitionName": "PartitionName=batch Nodes=ALL Default=YES"}
 	for _, line := range append(defaults, lines...) {
 		key, value, _ := strings.Cut(line, "=")
-		if byKey[key] = line; key == "NodeName" {
-			l.conf += line + "\n"
-		}
-		if key == "NodeName" || value == "" {
+		switch {
+		case key == "NodeName": // may be repeated
+			conf = append(conf, line)
+		case value == "":
 			delete(byKey, key)
+		default:
+			byKey[key] = line
 		}
 	}
+
 	for _, line := range byKey {
-		l.conf += line + "\n"
+		conf = append(conf, line)
 	}
-	startProcess(t, l.filePath("munged.log"), findProgram(t, "munged", "munge"), "--foreground", "--force",
-		"--key-file="+l.filePath("munge.key"),
-		"--socket="+l.filePath("munge.socket"), "--pid-file="+l.filePath("munged.pid"),
-		"--seed-file="+l.filePath("munge.seed"))
-	l.waitUntil("munged", func() bool { _, err := os.Stat(l.filePath("munge.socket")); return err == nil })
-	l.restartController()
-	return l
+	return strings.Join(conf, "\n") + "\n"
 }
 
 func (l *slurmLab) filePath(name string) string { return filepath.Join(l.dir, name) }
@@ -133,20 +156,21 @@ func (l *slurmLab) writeFile(name, text string) {
 	require.NoError(l.t, os.Rename(l.filePath(name)+".new", l.filePath(name)))
 }
 
-// waitUntil has time for a machine on which many labs start at once.
+// waitUntil polls slowly and with a long timeout, because many labs start at once.
 func (l *slurmLab) waitUntil(what string, holds func() bool) {
 	require.Eventually(l.t, holds, 2*time.Minute, 300*time.Millisecond, what)
 }
 
-// restartController kills slurmctld, and gives the jobs of the next one other numbers: it would use
-// the last ones again, and a slurmd refuses those.
+// restartController kills slurmctld, and starts it with a new range of job IDs. Otherwise it would
+// reuse the most recent IDs, which slurmd rejects.
 func (l *slurmLab) restartController() {
 	if l.ctld != nil {
 		_ = l.ctld.cmd.Process.Kill()
 		<-l.ctld.ended
 	}
-	l.life++
-	l.writeFile("slurm.conf", fmt.Sprintf("%sFirstJobId=%d\n", l.conf, l.life*10_000))
+
+	l.starts++
+	l.writeFile("slurm.conf", fmt.Sprintf("%sFirstJobId=%d\n", l.conf, l.starts*10_000))
 	l.ctld = startProcess(l.t, l.filePath("slurmctld.log"), findProgram(l.t, "slurmctld", "slurmctld"), "-D", "-f",
 		l.filePath("slurm.conf"))
 }
@@ -162,7 +186,8 @@ func (l *slurmLab) startNode(name string, flags ...string) {
 
 func (l *slurmLab) newCommand(ctx context.Context, name string, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, name, args...)
-	cmd.Dir, cmd.Env = l.dir, append(os.Environ(), "SLURM_CONF="+l.filePath("slurm.conf"))
+	cmd.Dir = l.dir
+	cmd.Env = append(os.Environ(), "SLURM_CONF="+l.filePath("slurm.conf"))
 	return cmd
 }
 
@@ -187,7 +212,10 @@ func (l *slurmLab) Run(ctx context.Context, _ lifecycle.Node, c lifecycle.Comman
 	l.calls.Add(1)
 	cmd := l.newCommand(ctx, "sh", "-c", c.Script)
 	var stderr strings.Builder
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(strings.Join(c.Args, "\n")+"\n"), c.Stdout, &stderr
+	cmd.Stdin = strings.NewReader(strings.Join(c.Args, "\n") + "\n")
+	cmd.Stdout = c.Stdout
+	cmd.Stderr = &stderr
+
 	err := cmd.Run()
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.Exited() {
 		l.fails.Add(1)
@@ -218,7 +246,7 @@ const (
 	pastTheDrain = `! scontrol show node $SLURMD_NODENAME | grep -q DRAIN || [ $((n += 1)) -le 5 ]`
 )
 
-// runJob returns when a job runs on the node.
+// runJob submits a job, and waits until it is running on the node.
 func (l *slurmLab) runJob(node, condition string) {
 	require.NoError(l.t, l.submitJob(l.t.Context(), condition, "-w", node))
 	l.waitUntil("a job on "+node, func() bool { return len(l.jobsOn(node)) > 0 })
@@ -229,7 +257,7 @@ func (l *slurmLab) countFinishedJobs() int {
 	return len(done)
 }
 
-// cancelJobs leaves no process of a job behind.
+// cancelJobs cancels all jobs, and waits until their processes on the node have exited.
 func (l *slurmLab) cancelJobs(node string) {
 	l.runShell("scancel -u root")
 	l.waitUntil("the end of the jobs", func() bool { return len(l.jobsOn(node)) == 0 })
@@ -256,11 +284,13 @@ func (l *slurmLab) rebootNode(name string) {
 	l.boots++
 	slurmd := l.slurmds[name]
 	l.mu.Unlock()
+
 	_ = slurmd.cmd.Process.Kill()
 	<-slurmd.ended
 	if l.whileOff != nil {
 		l.whileOff(name)
 	}
+
 	time.Sleep(l.bootTime)
 	if name != l.broken && l.t.Context().Err() == nil {
 		l.startNode(name, "-b")
@@ -290,7 +320,7 @@ func (l *slurmLab) Traits() crus.BootTraits { return crus.BootTraits{PowersOn: t
 // CheckCanBoot implements crus.Boot.
 func (l *slurmLab) CheckCanBoot(context.Context, string, []string) error { return nil }
 
-// changeStatus reports whether the status was from.
+// changeStatus is a compare-and-swap of a boot's status.
 func (l *slurmLab) changeStatus(key string, from, to crus.BootState) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

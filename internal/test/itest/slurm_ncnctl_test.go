@@ -25,6 +25,7 @@ func (l *slurmLab) installNcnctl(compute ...string) {
 		CombinedOutput()
 	building.Unlock()
 	require.NoError(l.t, err, "%s", out)
+
 	l.writeFile("site.yaml", `cluster: hpc
 journal: journal
 poll: 1s
@@ -61,9 +62,12 @@ func TestNcnctlRebootsAllNodes(t *testing.T) {
 	l.runJob(nodeA, pastTheDrain)
 	l.runJob(nodeB, pastTheDrain)
 	require.NoError(t, l.submitJob(t.Context(), forOneSecond, "-w", nodeA)) // runs after the reboot
+
 	preview := l.requireSuccess(upgradeBatch + "--dry-run")
 	require.Contains(t, preview, "Up to 3 of the nodes are drained", "not only the 2 that boot")
+
 	l.requireSuccess(upgradeBatch + "--confirm hpc:3")
+
 	l.waitUntil("all three jobs", func() bool { return l.countFinishedJobs() == 3 })
 	for _, node := range nodes {
 		require.FileExists(t, l.filePath("healthy."+node))
@@ -77,6 +81,7 @@ func TestNcnctlChecksSlurmBeforehand(t *testing.T) {
 	t.Parallel()
 	l := startSlurm(t, []string{nodeA})
 	l.installNcnctl()
+
 	requireRefusal := func(prefix, word string) {
 		t.Helper()
 		for _, line := range []string{"ncnctl doctor", upgradeBatch + "--dry-run", upgradeBatch + "--confirm hpc:1"} {
@@ -91,14 +96,17 @@ func TestNcnctlChecksSlurmBeforehand(t *testing.T) {
 		l.restartController()
 		l.waitForNodeText(nodeA, "State=IDLE ")
 	}
+
 	require.Contains(t, l.requireSuccess("ncnctl doctor"), "ResumeTimeout", "the default is short")
 	require.Contains(t, l.requireSuccess(upgradeBatch+"--dry-run"), "ResumeTimeout")
 
 	defaults := l.conf
 	reconfigure(defaults + "ReturnToService=2\n")
 	requireRefusal("", "ResumeTimeout")
+
 	reconfigure(strings.Replace(defaults, "RebootProgram=", "#", 1))
 	requireRefusal("", "RebootProgram")
+
 	reconfigure(defaults + "ReturnToService=2\nResumeTimeout=600\n")
 	require.NotContains(t, l.requireSuccess("ncnctl doctor"), "ResumeTimeout")
 
@@ -125,19 +133,23 @@ func TestNcnctlOnAMachineThatIsNotHealthy(t *testing.T) {
 
 	preview, err := l.runProgram(upgradeBatch + "--image v2 --dry-run")
 	require.ErrorContains(t, err, "exit status 7", "%s", preview)
-	for _, line := range []string{
+	wantLines := []string{
 		`dead: cn1, cn2`, `cn1: .*mainboard`, `already runs the image: cn3`, `cn4: .*Kill task failed`,
-	} {
+	}
+	for _, line := range wantLines {
 		require.Regexp(t, line, preview)
 	}
+
 	table, err := l.runProgram(upgradeBatch + "--image v2 --confirm hpc:6")
 	require.Error(t, err, "%s", table)
-	for _, row := range []string{
+	wantRows := []string{
 		`cn1 +deferred`, `Error: cn1: .*mainboard`, `cn2 +deferred .*mainboard`, `cn3 +skipped .*image`,
 		`cn4 +done .*out of service: Kill task failed`, `cn5 +done`, `cn6 +done`,
-	} {
+	}
+	for _, row := range wantRows {
 		require.Regexp(t, row, table)
 	}
+
 	require.Equal(t, 3, l.countBoots())
 	require.Regexp(t, `State=DOWN\+NOT_RESPONDING .* Reason=mainboard`, l.showNode("cn1"))
 	require.Regexp(t, `\+DRAIN.* Reason=Kill task failed`, l.showNode("cn4"))
@@ -151,6 +163,8 @@ func TestBootLongerThanResumeTimeout(t *testing.T) {
 	l := startSlurm(t, []string{nodeA}, "ResumeTimeout=2")
 	l.installNcnctl()
 	l.whileOff = func(node string) { l.waitForNodeText(node, "reboot timed out") }
+
 	require.NotContains(t, l.requireSuccess(upgradeBatch+"--confirm hpc:1 --verbose"), "killed")
+
 	l.waitForNodeText(nodeA, "State=IDLE ")
 }

@@ -44,7 +44,9 @@ func TestPoweredDown(t *testing.T) {
 		t.Run("ReturnToService"+value, func(t *testing.T) {
 			c := startCaseWithPowerSaving(t, "ReturnToService="+value)
 			c.suspendNodeA()
+
 			c.runUpgrade()
+
 			c.waitForNodeText(nodeA, "State=IDLE ")
 			require.Equal(t, 2, c.countBoots())
 		})
@@ -57,20 +59,23 @@ func TestRecipeOnSleepingNode(t *testing.T) {
 	c := startCaseWithPowerSaving(t)
 	c.useRecipe()
 	c.suspendNodeA()
+
 	require.ErrorIs(t, crus.Run(t.Context(), c.session), lifecycle.Deferred)
+
 	c.requireInService()
 	require.Contains(t, c.showNode(nodeA), "POWERED_DOWN")
 	require.Equal(t, 1, c.countBoots())
 }
 
-// Slurm's power saving does not know of a boot by others, and turns the node off in the midst of
-// it.
+// Slurm's power saving is unaware of a boot that it did not start, and suspends the booting node.
 func TestSuspendedDuringBoot(t *testing.T) {
 	c := startCaseWithPowerSaving(t, "ResumeTimeout=300")
 	c.whileOff = onlyOnNodeA(func() {
 		c.updateNode("State=POWER_DOWN")
 		c.waitUntil("the ResumeProgram", func() bool { _, err := os.Stat(c.filePath("woken")); return err == nil })
 	})
+
 	c.runUpgrade()
+
 	c.waitForNodeText(nodeA, "State=IDLE ")
 }

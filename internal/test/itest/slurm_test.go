@@ -31,17 +31,19 @@ func TestUpgradeUnderSlurm(t *testing.T) {
 	t.Parallel()
 
 	began := time.Now()
-	w := fakes.New(fakes.Layout{Compute: 6})
-	c := w.Compute()
-	xnames := c.Nodes()
-	c.CreateGroup("all", xnames...)
-	c.CreateGroup("upgrading")
-	c.CreateGroup("failed")
-	server := httptest.NewServer(fakehttp.New(fakehttp.Config{Cluster: w}))
+	cluster := fakes.New(fakes.Layout{Compute: 6})
+	compute := cluster.Compute()
+	xnames := compute.Nodes()
+	compute.CreateGroup("all", xnames...)
+	compute.CreateGroup("upgrading")
+	compute.CreateGroup("failed")
+
+	server := httptest.NewServer(fakehttp.New(fakehttp.Config{Cluster: cluster}))
 	defer server.Close()
 	groups := hsm.New(hsm.Config{URL: server.URL + "/apis/smd/hsm/v2", HTTP: server.Client()})
 	names, err := groups.NodeNames(t.Context(), xnames)
 	require.NoError(t, err)
+
 	l := startSlurm(t, names, "BatchStartTimeout=1", "MessageTimeout=5")
 	for i, x := range xnames {
 		l.names[x] = names[i]
@@ -56,33 +58,28 @@ func TestUpgradeUnderSlurm(t *testing.T) {
 	defer stop()
 	submitting, stopJobs := context.WithCancel(ctx)
 	var load sync.WaitGroup
-	load.Go(func() {
-		for n := 1; submitting.Err() == nil; n++ {
-			_ = l.submitJob(submitting, forOneSecond) // slurmctld may be dead
-			// a job that ended while slurmctld was dead runs for ever, until its node registers
-			// again
-			if n%20 == 0 {
-				_ = l.newCommand(submitting, "scontrol", "reconfigure").Run()
-			}
-			time.Sleep(200 * time.Millisecond)
-		}
-	})
+	load.Go(func() { l.keepSubmittingJobs(submitting) })
 	l.waitUntil("jobs to run", func() bool { return l.countFinishedJobs() >= len(xnames) })
 	finishedBefore := l.countFinishedJobs()
+
 	broken := xnames[4]
 	l.broken = names[4]
-	session := crus.Session{ID: "5d1f7e0a-3c42-4b8e-9a67-2e81c0d4f5b3", Groups: groups, Boot: l, WLM: wlm,
+	session := crus.Session{
+		ID: "5d1f7e0a-3c42-4b8e-9a67-2e81c0d4f5b3", Groups: groups, Boot: l, WLM: wlm,
 		PollInterval: 500 * time.Millisecond, ReadyTimeout: 40 * time.Second,
 		Spec: crus.Spec{
 			StartingLabel: "all", UpgradingLabel: "upgrading", FailedLabel: "failed", UpgradeStepSize: 3, MaxFailed: 6,
 			UpgradeTemplateID: "cos", WorkloadManagerType: "slurm",
-		}}
+		},
+	}
 	var events strings.Builder
 	t.Cleanup(func() {
 		if t.Failed() {
 			t.Log(events.String())
 		}
 	})
+
+	// Each of the first ten processes is killed a little later. The eleventh finishes the session.
 	store := journal.NewMemory()
 	for life := 1; ; life++ {
 		controller := store.Process(fmt.Sprintf("life %d", life))
@@ -90,14 +87,14 @@ func TestUpgradeUnderSlurm(t *testing.T) {
 		if life <= 10 {
 			time.AfterFunc(time.Duration(700+life*470)*time.Millisecond, func() { controller.Kill(); kill() })
 		}
+
 		session.Journal = controller
-		err = crus.Run(living, session,
-			lifecycle.WithObserver(func(e lifecycle.Event) {
-				fmt.Fprintf(&events, "%5.1fs life %d %s %s %s %s\n", time.Since(began).Seconds(), life,
-					e.Type, e.Node,
-					e.Step, e.Detail)
-			}))
+		err = crus.Run(living, session, lifecycle.WithObserver(func(e lifecycle.Event) {
+			fmt.Fprintf(&events, "%5.1fs life %d %s %s %s %s\n",
+				time.Since(began).Seconds(), life, e.Type, e.Node, e.Step, e.Detail)
+		}))
 		kill()
+
 		if life > 10 {
 			break
 		}
@@ -105,31 +102,48 @@ func TestUpgradeUnderSlurm(t *testing.T) {
 			l.restartController()
 		}
 	}
+
 	stopJobs()
 	load.Wait()
+
 	require.Empty(t, l.killed, "jobs that a reboot ended")
-	// Slurm drains a node itself when a job begins there that the killed slurmctld has forgotten
-	const ofSlurm = "Duplicate jobid"
+	// Slurm itself drains a node that starts a job which the killed slurmctld has forgotten.
+	const slurmsOwnReason = "Duplicate jobid"
 	failure, ok := errors.AsType[*crus.NodesError](err)
 	require.True(t, ok, "%v", err)
-	require.Contains(t, c.GroupMembers("failed"), broken)
-	require.Len(t, c.GroupMembers("failed"), len(failure.Failed))
+	require.Contains(t, compute.GroupMembers("failed"), broken)
+	require.Len(t, compute.GroupMembers("failed"), len(failure.Failed))
 	for _, h := range failure.Failed {
-		require.True(t, h.Name == broken || strings.Contains(h.Message, ofSlurm), "%s: %s", h.Name, h.Message)
+		require.True(t, h.Name == broken || strings.Contains(h.Message, slurmsOwnReason), "%s: %s", h.Name, h.Message)
 	}
-	require.Empty(t, c.GroupMembers("upgrading"))
+
+	require.Empty(t, compute.GroupMembers("upgrading"))
 	require.Equal(t, len(xnames), l.boots)
 	finished := l.countFinishedJobs() - finishedBefore
 	require.Positive(t, finished, "jobs ran during the upgrade")
+
 	var nodes []crus.Node
 	require.Eventually(t, func() bool {
 		nodes, err = wlm.NodeStates(t.Context(),
 			slices.DeleteFunc(slices.Clone(xnames), func(x string) bool { return x == broken }))
 		return err == nil && !slices.ContainsFunc(nodes, func(n crus.Node) bool {
-			return !n.AcceptsJobs() && n.Reason != ofSlurm
+			return !n.AcceptsJobs() && n.Reason != slurmsOwnReason
 		})
 	}, patience, time.Second, "%+v", &nodes)
 	t.Logf("%d jobs ended meanwhile; %v", finished, time.Since(began))
+}
+
+// keepSubmittingJobs submits five short jobs per second until ctx ends.
+func (l *slurmLab) keepSubmittingJobs(ctx context.Context) {
+	for n := 1; ctx.Err() == nil; n++ {
+		_ = l.submitJob(ctx, forOneSecond) // slurmctld may be down
+
+		// A job that ended while slurmctld was down counts as running until its node reconnects.
+		if n%20 == 0 {
+			_ = l.newCommand(ctx, "scontrol", "reconfigure").Run()
+		}
+		time.Sleep(200 * time.Millisecond)
+	}
 }
 
 // TestDrainTakesOneCall drains 500 of 10,000 nodes, and returns them to service.
@@ -146,6 +160,7 @@ func TestDrainTakesOneCall(t *testing.T) {
 		nodes, err := wlm.NodeStates(t.Context(), all)
 		return err == nil && len(nodes) == len(all)
 	})
+
 	some := all[3000:3500]
 	drained := func() (n int) {
 		nodes, err := wlm.NodeStates(t.Context(), all)
@@ -158,12 +173,14 @@ func TestDrainTakesOneCall(t *testing.T) {
 		}
 		return n
 	}
+
 	l.calls.Store(0)
 	began := time.Now()
 	require.NoError(t, wlm.Drain(t.Context(), some, "test"))
 	t.Logf("drained in %v", time.Since(began))
 	require.EqualValues(t, 1, l.calls.Load())
 	require.Equal(t, len(some), drained())
+
 	require.NoError(t, wlm.Resume(t.Context(), some))
 	require.Zero(t, drained())
 }

@@ -24,7 +24,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/sshrun"
 )
 
-// Environment variables for the child process of TestSSHDGigabyte.
+// Flags for the child process of TestSSHDGigabyte.
 var (
 	streamFrom = flag.String("stream-from", "",
 		"for the tests' own use: be a client that hashes a stream from the SSH server at this address")
@@ -33,22 +33,24 @@ var (
 	streamTimes = flag.Int("stream-times", 1, "with -stream-from: how often")
 )
 
-// streamed is what the child saw.
+// streamed is the report of the child process.
 type streamed struct {
 	Bytes         int64
 	SHA256        string
 	Seconds       float64
-	Before, After int64 // most memory ever used, in KiB
+	Before, After int64 // peak RSS in KiB
 }
 
-// runStreamChild is the child's work.
+// runStreamChild hashes a stream from the SSH server, prints a report, and returns the exit code.
 func runStreamChild() int {
-	began, before := time.Now(), peakRSS()
+	began := time.Now()
+	before := peakRSS()
 	sum := sha256.New()
 	to := &countingWriter{w: sum}
 	r := sshrun.New(sshrun.Config{
 		KeyFile: *streamKeys + "/id", KnownHosts: *streamKeys + "/known_hosts", Timeout: patience,
 	})
+
 	_, err := r.Run(context.Background(), lifecycle.Node{Name: "ncn-w001", Addr: *streamFrom}, lifecycle.Command{
 		Name: "stream", Args: []string{*streamFile, strconv.Itoa(*streamTimes)}, Stdout: to,
 		Script: `set -eu
@@ -66,8 +68,13 @@ done`,
 		fmt.Fprintln(os.Stderr, err)
 		return 1
 	}
+
 	_ = json.NewEncoder(os.Stdout).Encode(streamed{
-		to.n, fmt.Sprintf("%x", sum.Sum(nil)), time.Since(began).Seconds(), before, peakRSS(),
+		Bytes:   to.n,
+		SHA256:  fmt.Sprintf("%x", sum.Sum(nil)),
+		Seconds: time.Since(began).Seconds(),
+		Before:  before,
+		After:   peakRSS(),
 	})
 	return 0
 }
@@ -84,8 +91,8 @@ func peakRSS() int64 {
 	return n
 }
 
-// More than a gigabyte, so that keys are exchanged again on the way (RFC 4253, section 9), arrives
-// whole, in a memory that does not grow with it.
+// A stream of more than 1 GiB forces a new key exchange (RFC 4253, section 9). It must arrive
+// intact, and use a bounded amount of memory.
 func TestSSHDGigabyte(t *testing.T) {
 	level.SkipUnlessFull(t, "transfers 1 GiB")
 
@@ -106,18 +113,18 @@ func TestSSHDGigabyte(t *testing.T) {
 
 	out := commandOutput(t, os.Args[0], "-stream-from="+s.asNode().Addr, "-stream-keys="+s.dir, "-stream-file="+file,
 		"-stream-times="+strconv.Itoa(times))
+
 	var got streamed
 	require.NoError(t, json.Unmarshal([]byte(out), &got), out)
 	t.Logf("%d MiB in %.1f s: %.0f MiB/s, hashed; peak memory %d MiB, of which %d MiB before",
-		got.Bytes/mib, got.Seconds,
-		float64(got.Bytes)/mib/got.Seconds, got.After/1024, got.Before/1024)
+		got.Bytes/mib, got.Seconds, float64(got.Bytes)/mib/got.Seconds, got.After/1024, got.Before/1024)
 	require.EqualValues(t, part*times, got.Bytes)
 	require.Equal(t, fmt.Sprintf("%x", want.Sum(nil)), got.SHA256)
 	require.Positive(t, got.Before)
 	require.Less(t, got.After-got.Before, int64(32*1024), "KiB for a stream of %d MiB", got.Bytes/mib)
 }
 
-// hookWriter is a writer that does something once, when that much has passed.
+// hookWriter calls do once, when left bytes have been written.
 type hookWriter struct {
 	io.Writer
 	left int
@@ -132,25 +139,19 @@ func (w *hookWriter) Write(p []byte) (int, error) {
 	return w.Writer.Write(p)
 }
 
-// A connection that dies in the middle of a backup leaves its outcome unknown, and nothing in the
-// store that could be taken for a backup, or for a part of one. The next try makes it.
+// If the connection dies during a backup, the outcome is Unknown and the store stays empty. A
+// second attempt succeeds.
 func TestSSHDKilledInAStream(t *testing.T) {
 	logDuration(t)
-	for name, end := range map[string]func(t *testing.T, s *sshd){
-		"its connection": func(t *testing.T, s *sshd) {
-			for _, pid := range s.listChildren(t) {
-				s.killChild(t, pid)
-			}
-		},
+	tests := map[string]func(t *testing.T, s *sshd){
+		"its connection": func(t *testing.T, s *sshd) { s.killConnections(t) },
 		"the whole server": func(t *testing.T, s *sshd) {
-			connections := s.listChildren(t)
-			for _, pid := range connections {
-				s.killChild(t, pid)
-			}
+			s.killConnections(t)
 			require.NoError(t, s.cmd.Process.Kill())
-			<-s.ended // or else it would be taken for one that is still there
+			<-s.ended // so that hasExited is true below
 		},
-	} {
+	}
+	for name, end := range tests {
 		t.Run(name, func(t *testing.T) {
 			s := startSSHD(t)
 			r := s.newRunner(t)
@@ -159,6 +160,7 @@ func TestSSHDKilledInAStream(t *testing.T) {
 			big := make([]byte, 64*mib)
 			_, _ = mathrand.NewChaCha8([32]byte{4}).Read(big)
 			require.NoError(t, os.WriteFile(tr.absolutePath("etc/large"), big, 0o600))
+
 			dir := t.TempDir()
 			store := dirstore.New(dirstore.Config{Dir: dir})
 			now := time.Now()
@@ -168,15 +170,17 @@ func TestSSHDKilledInAStream(t *testing.T) {
 					backup.Info{Host: "ncn-w001", Run: "itest", Created: now},
 					func(ctx context.Context, tar io.Writer) ([]string, error) {
 						cmd := scriptCommand(t, "ncn.backup", prefixWithCount(tr.relativePath(""))...)
-						cmd.Stdout = &hookWriter{tar, 16 * mib, cut}
+						cmd.Stdout = &hookWriter{Writer: tar, left: 16 * mib, do: cut}
 						_, err := r.Run(ctx, s.asNode(), cmd)
 						return nil, err
 					})
 				return err
 			}
+
 			began := time.Now()
 			err := create(func() { end(t, s) })
 			t.Logf("after %.1f s: %v", time.Since(began).Seconds(), err)
+
 			require.Equal(t, lifecycle.Unknown, lifecycle.KindOf(err), "%v", err)
 			require.Empty(t, listFiles(t, dir), "what is left in the store")
 			objects, err := store.List(testContext(t), "")
@@ -193,7 +197,7 @@ func TestSSHDKilledInAStream(t *testing.T) {
 	}
 }
 
-// listFiles are the files in a directory and beneath it.
+// listFiles returns the paths of all files below dir.
 func listFiles(t *testing.T, dir string) (all []string) {
 	t.Helper()
 	require.NoError(t, filepath.WalkDir(dir, func(path string, d os.DirEntry, err error) error {
@@ -205,20 +209,21 @@ func listFiles(t *testing.T, dir string) (all []string) {
 	return all
 }
 
-// A canceled command that keeps running makes its connection unavailable for new commands; those of
-// others that run on it continue to their ends, and none is sent twice.
+// A canceled command that keeps running makes its connection unavailable for new commands. Other
+// commands on that connection run to completion, and none is sent twice.
 func TestSSHDNeighboursOfAnAbandonedCommand(t *testing.T) {
 	logDuration(t)
 	s := startSSHD(t)
 	r := s.newRunner(t)
 	ctx := testContext(t)
+
 	stubborn, cancel := context.WithCancel(ctx)
 	gone := filepath.Join(s.dir, "gone")
-	told := &lineWriter{out: make(chan string, 1)}
+	stdout := &lineWriter{out: make(chan string, 1)}
 	abandoned := make(chan error, 1)
 	go func() {
 		_, err := r.Run(stubborn, s.asNode(), lifecycle.Command{
-			Name: "stubborn", Args: []string{gone}, Stdout: told,
+			Name: "stubborn", Args: []string{gone}, Stdout: stdout,
 			Script: `trap '' HUP PIPE
 IFS= read -r gone
 echo here
@@ -230,7 +235,7 @@ done`,
 		})
 		abandoned <- err
 	}()
-	require.Equal(t, "here", <-told.out)
+	require.Equal(t, "here", <-stdout.out)
 
 	type ended struct {
 		out string
@@ -241,14 +246,14 @@ done`,
 	for i := range 2 {
 		stdin, end := io.Pipe()
 		ends = append(ends, end)
-		told := &lineWriter{out: make(chan string, 8)}
+		stdout := &lineWriter{out: make(chan string, 8)}
 		go func() {
 			_, err := r.Run(ctx, s.asNode(), lifecycle.Command{
-				Name: "neighbour", Script: "exec cat", Stdin: stdin, Stdout: told,
+				Name: "neighbour", Script: "exec cat", Stdin: stdin, Stdout: stdout,
 			})
-			close(told.out)
+			close(stdout.out)
 			var all []string
-			for text := range told.out {
+			for text := range stdout.out {
 				all = append(all, text)
 			}
 			neighbours <- ended{strings.Join(all, " "), err}
@@ -265,6 +270,7 @@ done`,
 		requireHello(t, r, s)
 		return s.countLogins(t) == 2
 	})
+
 	for i, end := range ends {
 		_, err := fmt.Fprintln(end, "after", i)
 		require.NoError(t, err)
@@ -277,6 +283,7 @@ done`,
 		outs = append(outs, n.out)
 	}
 	require.ElementsMatch(t, []string{"before 0 after 0", "before 1 after 1"}, outs)
+
 	require.NoError(t, os.WriteFile(gone, nil, 0o600)) // the stubborn command ends, and the first connection with it
 	waitUntil(t, "the first connection has ended", func() bool { return len(s.listChildren(t)) == 1 })
 }
@@ -288,18 +295,20 @@ func TestSSHDNothingInTheProcessList(t *testing.T) {
 	s := startSSHD(t)
 	const canary = "canary-7f3a9c"
 	stdin, held := io.Pipe()
-	told := &lineWriter{out: make(chan string, 1)}
+	stdout := &lineWriter{out: make(chan string, 1)}
 	failed := make(chan error, 1)
 	ctx := testContext(t)
 	r := s.newRunner(t)
+
 	go func() {
 		_, err := r.Run(ctx, s.asNode(), lifecycle.Command{
-			Name: "secret", Args: []string{canary}, Stdin: stdin, Stdout: told,
+			Name: "secret", Args: []string{canary}, Stdin: stdin, Stdout: stdout,
 			Script: `IFS= read -r secret; echo here; while IFS= read -r line; do :; done`,
 		})
 		failed <- err
 	}()
-	require.Equal(t, "here", <-told.out)
+	require.Equal(t, "here", <-stdout.out)
+
 	for _, what := range []string{"cmdline", "environ"} {
 		paths, err := filepath.Glob("/proc/[0-9]*/" + what)
 		require.NoError(t, err)
@@ -309,6 +318,7 @@ func TestSSHDNothingInTheProcessList(t *testing.T) {
 			require.NotContains(t, string(text), canary, path)
 		}
 	}
+
 	require.NoError(t, held.Close())
 	require.NoError(t, waitForError(t, ctx, failed))
 	log, err := os.ReadFile(s.log)

@@ -10,7 +10,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/stretchr/testify/require"
@@ -21,67 +20,72 @@ import (
 
 const mib = 1 << 20
 
-// logDuration says how long a test took, whatever becomes of it.
-func logDuration(t *testing.T) {
-	began := time.Now()
-	t.Cleanup(func() { t.Logf("took %.1f s", time.Since(began).Seconds()) })
-}
-
-// isArmed tells whether the node erases itself at its next boot.
+// isArmed reports whether the node erases itself at its next boot.
 func (n *node) isArmed(t *testing.T) bool {
 	t.Helper()
-	it, err := n.world.Node(testContext(t), "ncn-w001")
+	entry, err := n.cluster.Node(testContext(t), "ncn-w001")
 	require.NoError(t, err)
-	e, err := n.world.BSS().Get(testContext(t), it.XName)
+	e, err := n.cluster.BSS().Get(testContext(t), entry.XName)
 	require.NoError(t, err)
 	return bss.IsDiskWipeArmed(e)
 }
 
-// The node has a disk with a partition table, a file system, a physical volume and an array's
-// member in its partitions; one that is a file system and mounted where containers live; one that
-// is a physical volume and one that is an array's member; one with DOS partitions; and an empty
-// one. ncn.Wipe takes all of that away, over the real SSH server, with the real tools: and nothing
-// from the disk that the system runs from, one that cannot be written, and one that the node does
-// not have.
-func TestWipeLoopDevices(t *testing.T) {
-	logDuration(t)
-	n := startNode(t)
+// createMixedImages creates the disk images of TestWipeLoopDevices.
+func createMixedImages(t *testing.T, n *node) {
+	t.Helper()
 	createSparseFile(t, n.imagePath("parts.img"), 64*mib)
 	createGPT(t, n.imagePath("parts.img"), 16, 8, 8)
 	createFilesystem(t, "ext4", n.imagePath("parts.img"), 1*mib, 16*mib)
 	writeLVMLabel(t, n.imagePath("parts.img"), 17*mib)
 	writeMDSuperblock(t, n.imagePath("parts.img"), 25*mib)
+
 	createSparseFile(t, n.imagePath("containers.img"), 320*mib)
 	createFilesystem(t, "xfs", n.imagePath("containers.img"), 0, 320*mib)
+
 	createSparseFile(t, n.imagePath("volume.img"), 4*mib)
 	writeLVMLabel(t, n.imagePath("volume.img"), 0)
+
 	createSparseFile(t, n.imagePath("member.img"), 4*mib)
 	writeMDSuperblock(t, n.imagePath("member.img"), 0)
+
 	createSparseFile(t, n.imagePath("dos.img"), 8*mib)
-	// at 1 MiB, 1 MiB long
+	// An MBR with one partition of 1 MiB, at 1 MiB.
 	writeToImage(t, n.imagePath("dos.img"), 446,
 		[]byte("\x00\x00\x00\x00\x83\x00\x00\x00\x00\x08\x00\x00\x00\x08\x00\x00"))
 	writeToImage(t, n.imagePath("dos.img"), 510, []byte("\x55\xaa"))
+
 	createSparseFile(t, n.imagePath("empty.img"), 4*mib)
 	for _, name := range []string{"system.img", "readonly.img", "elsewhere.img"} {
 		createSparseFile(t, n.imagePath(name), 16*mib)
 		createFilesystem(t, "ext4", n.imagePath(name), 0, 16*mib)
 	}
+}
+
+// ncn.Wipe removes GPT and DOS partition tables, file systems, LVM labels and RAID superblocks with
+// the real tools, even from containerd's mounted disk. It does not touch the system disk, a
+// read-only disk, or a device that the node does not have.
+func TestWipeLoopDevices(t *testing.T) {
+	logDuration(t)
+	n := startNode(t)
+	createMixedImages(t, n)
+
 	var victims []loop
 	for _, name := range []string{"parts.img", "containers.img", "volume.img", "member.img", "dos.img", "empty.img"} {
 		victims = append(victims, n.addDisk(t, name))
 	}
 	system := n.addDisk(t, "system.img")
-	n.plugDisk(t, n.attachImage(t, "readonly.img", true))
-	n.attachImage(t, "elsewhere.img", false)
+	n.plugDisk(t, n.attachImage(t, "readonly.img", "--read-only"))
+	n.attachImage(t, "elsewhere.img")
 	n.runInNamespace(t, `mkdir -p /run/initramfs/live && mount -o ro,noload "$1" /run/initramfs/live`, system.dev)
 	n.runInNamespace(t,
 		`mkdir -p /var/lib/containerd && mount "$1" /var/lib/containerd && echo layer >/var/lib/containerd/layer`,
 		victims[1].dev)
-	for image, want := range map[string]string{
+
+	signatures := map[string]string{
 		"parts.img": "gpt", "containers.img": "xfs", "volume.img": "LVM2_member", "member.img": "linux_raid_member",
 		"dos.img": "dos",
-	} {
+	}
+	for image, want := range signatures {
 		require.Contains(t, readSignatures(t, n.imagePath(image)), want, image)
 	}
 	for part, want := range map[string]string{"p1": "ext4", "p2": "LVM2_member", "p3": "linux_raid_member"} {
@@ -102,33 +106,36 @@ func TestWipeLoopDevices(t *testing.T) {
 			victims[0].image).Output()
 		require.Empty(t, string(out), at)
 	}
+
 	now := n.imageChecksums(t)
 	for _, name := range []string{"system.img", "readonly.img", "elsewhere.img", "empty.img"} {
 		require.Equal(t, kept[name], now[name], name)
 	}
+
 	require.True(t, n.isArmed(t))
 	require.Equal(t, firstRun+"\n", n.runInNamespace(t, "cat /var/lib/lifecycle/wiped")+"\n")
 	mounts := n.runInNamespace(t, "cat /proc/self/mounts")
 	require.Contains(t, mounts, system.dev+" ")
 	require.NotContains(t, mounts, "/var/lib/containerd")
 
-	asked := n.readGuardLog(t)
-	t.Logf("\n%s", strings.Join(asked, "\n"))
-	require.Subset(t, asked, []string{
+	calls := n.readGuardLog(t)
+	t.Logf("\n%s", strings.Join(calls, "\n"))
+	require.Subset(t, calls, []string{
 		"systemctl disable --now kubelet.service", "systemctl disable --now containerd.service",
 		"umount --recursive /var/lib/containerd",
 	})
 	for _, v := range victims {
-		require.Equal(t, 1, countEqual(asked, "wipefs --all "+v.dev), v.image)
-		require.Equal(t, 1, countEqual(asked, "sgdisk --zap-all "+v.dev), v.image)
+		require.Equal(t, 1, countEqual(calls, "wipefs --all "+v.dev), v.image)
+		require.Equal(t, 1, countEqual(calls, "sgdisk --zap-all "+v.dev), v.image)
 	}
-	synced := slices.Index(asked, "sync /var/lib/lifecycle/wiped /var/lib/lifecycle /var/lib")
+
+	synced := slices.Index(calls, "sync /var/lib/lifecycle/wiped /var/lib/lifecycle /var/lib")
 	require.GreaterOrEqual(t, synced, 0)
-	require.Less(t, synced, slices.IndexFunc(asked, func(s string) bool {
+	require.Less(t, synced, slices.IndexFunc(calls, func(s string) bool {
 		return strings.HasPrefix(s, "wipefs --all")
 	}), "the mark survives a reset")
-	require.Less(t, slices.Index(asked, "wipefs --all "+victims[0].dev+"p1"),
-		slices.Index(asked, "wipefs --all "+victims[0].dev), "a partition before its disk")
+	require.Less(t, slices.Index(calls, "wipefs --all "+victims[0].dev+"p1"),
+		slices.Index(calls, "wipefs --all "+victims[0].dev), "a partition before its disk")
 }
 
 func countEqual(all []string, what string) (n int) {
@@ -140,7 +147,16 @@ func countEqual(all []string, what string) (n int) {
 	return n
 }
 
-// addDisksWithData gives a node three disks with something on them: "a.img", "b.img", "c.img".
+// waitUntilErasing waits for the first call of sgdisk, which blocks while the file "hold" exists.
+func (n *node) waitUntilErasing(t *testing.T) {
+	t.Helper()
+	waitUntil(t, "the erasing has begun", func() bool {
+		text, _ := os.ReadFile(n.imagePath("asked"))
+		return strings.Contains(string(text), "sgdisk")
+	})
+}
+
+// addDisksWithData gives a node three disks with ext4 on them: a.img, b.img and c.img.
 func addDisksWithData(t *testing.T, n *node) []loop {
 	t.Helper()
 	var disks []loop
@@ -152,7 +168,7 @@ func addDisksWithData(t *testing.T, n *node) []loop {
 	return disks
 }
 
-// hookRunner is a Runner that does something before it sends a command of that name.
+// hookRunner calls do before it sends a command with the given name.
 type hookRunner struct {
 	lifecycle.Runner
 	name string
@@ -166,27 +182,28 @@ func (r hookRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.
 	return r.Runner.Run(ctx, node, cmd)
 }
 
-// One disk that is not as it must be, and none is touched: no byte of any image changes, nothing
-// that erases is called, and the node is not armed.
+// A single unexpected disk stops the whole wipe: no image changes, no destructive program runs, and
+// the node is not armed.
 func TestWipeRefusesLoopDevices(t *testing.T) {
 	logDuration(t)
 	ceph := func(t *testing.T, n *node) loop {
 		createSparseFile(t, n.imagePath("osd.img"), 4*mib)
 		writeToImage(t, n.imagePath("osd.img"), 0,
 			[]byte("bluestore block device\n8a3f4d02-5bd4-4f3e-9f6e-1e2d3c4b5a69\n"))
-		return n.attachImage(t, "osd.img", false)
+		return n.attachImage(t, "osd.img")
 	}
-	for name, c := range map[string]struct {
-		before func(t *testing.T, n *node, disks []loop) // the plan is made
-		after  func(t *testing.T, n *node, disks []loop) // the plan was made
-		last   func(t *testing.T, n *node, disks []loop) // the disks were judged, and their list is on its way
-		says   string
+
+	tests := map[string]struct {
+		before  func(t *testing.T, n *node, disks []loop) // runs before planning
+		after   func(t *testing.T, n *node, disks []loop) // runs after planning
+		last    func(t *testing.T, n *node, disks []loop) // runs just before the wipe command is sent
+		wantErr string
 	}{
 		"mounted": {
 			before: func(t *testing.T, n *node, d []loop) {
 				n.runInNamespace(t, `mkdir /run/data && mount -o ro,noload "$1" /run/data`, d[1].dev)
 			},
-			says: "is mounted at /run/data, which does not belong to this node's installation",
+			wantErr: "is mounted at /run/data, which does not belong to this node's installation",
 		},
 		"swapped on": {
 			before: func(t *testing.T, n *node, _ []loop) {
@@ -198,17 +215,17 @@ func TestWipeRefusesLoopDevices(t *testing.T) {
 					require.NoError(t, exec.Command(findProgram(t, "swapoff", "mount"), swap.dev).Run())
 				})
 			},
-			says: "is mounted at [SWAP]",
+			wantErr: "is mounted at [SWAP]",
 		},
 		"of a Ceph OSD": {
-			before: func(t *testing.T, n *node, _ []loop) { n.plugDisk(t, ceph(t, n)) },
-			says:   `carries "ceph_bluestore", which does not belong to this node's own installation`,
+			before:  func(t *testing.T, n *node, _ []loop) { n.plugDisk(t, ceph(t, n)) },
+			wantErr: `carries "ceph_bluestore", which does not belong to this node's own installation`,
 		},
 		"of two file systems": {
 			before: func(t *testing.T, n *node, _ []loop) {
 				createSparseFile(t, n.imagePath("two.img"), 320*mib)
 				createFilesystem(t, "xfs", n.imagePath("two.img"), 0, 320*mib)
-				super := make([]byte, 1024) // of an ext4, which stands at 1 KiB
+				super := make([]byte, 1024) // the ext4 superblock, which is at 1 KiB
 				f, err := os.Open(n.imagePath("a.img"))
 				require.NoError(t, err)
 				defer f.Close()
@@ -217,51 +234,52 @@ func TestWipeRefusesLoopDevices(t *testing.T) {
 				writeToImage(t, n.imagePath("two.img"), 1024, super)
 				n.addDisk(t, "two.img")
 			},
-			says: `carries "ambivalent", which does not belong to this node's own installation`,
+			wantErr: `carries "ambivalent", which does not belong to this node's own installation`,
 		},
 		"unreadable": { // to blkid, such a disk is blank
-			before: func(t *testing.T, n *node, _ []loop) { require.NoError(t, os.Truncate(n.imagePath("c.img"), 0)) },
-			says:   "cannot be read",
+			before:  func(t *testing.T, n *node, _ []loop) { require.NoError(t, os.Truncate(n.imagePath("c.img"), 0)) },
+			wantErr: "cannot be read",
 		},
 		"without identity": {
 			before: func(t *testing.T, n *node, d []loop) {
 				n.runInNamespace(t, `rm "/run/udev/data/b$(cat "/sys/block/$1/dev")"`, filepath.Base(d[1].dev))
 			},
-			says: "has neither a WWN nor a serial number",
+			wantErr: "has neither a WWN nor a serial number",
 		},
 		"appeared after the plan": {
 			after: func(t *testing.T, n *node, _ []loop) {
 				createSparseFile(t, n.imagePath("extra.img"), 4*mib)
 				n.addDisk(t, "extra.img")
 			},
-			says: "appeared since the plan was made; make a new plan",
+			wantErr: "appeared since the plan was made; make a new plan",
 		},
 		"appeared in the last moment": {
 			last: func(t *testing.T, n *node, _ []loop) {
 				createSparseFile(t, n.imagePath("extra.img"), 4*mib)
 				n.addDisk(t, "extra.img")
 			},
-			says: "the disks are not as they were when they were judged",
+			wantErr: "the disks are not as they were when they were judged",
 		},
 		"mounted in the last moment": {
 			last: func(t *testing.T, n *node, d []loop) {
 				n.runInNamespace(t, `mkdir /run/data && mount -o ro,noload "$1" /run/data`, d[1].dev)
 			},
-			says: "the disks are not as they were when they were judged",
+			wantErr: "the disks are not as they were when they were judged",
 		},
 		"in another machine by now": {
 			after: func(t *testing.T, n *node, _ []loop) {
 				n.runInNamespace(t, "echo 00000000-0000-0000-0000-ac1f6bd10000 >/sys/class/dmi/id/product_uuid")
 			},
-			says: "DMI UUID is 00000000-0000-0000-0000-ac1f6bd10000",
+			wantErr: "DMI UUID is 00000000-0000-0000-0000-ac1f6bd10000",
 		},
 		"in another machine in the last moment": {
 			last: func(t *testing.T, n *node, _ []loop) {
 				n.runInNamespace(t, "echo x9000c0s1b0n0 >/etc/cray/xname")
 			},
-			says: "this machine's xname is x9000c0s1b0n0",
+			wantErr: "this machine's xname is x9000c0s1b0n0",
 		},
-	} {
+	}
+	for name, c := range tests {
 		t.Run(name, func(t *testing.T) {
 			n := startNode(t)
 			disks := addDisksWithData(t, n)
@@ -277,10 +295,12 @@ func TestWipeRefusesLoopDevices(t *testing.T) {
 				n.site.Exec = hookRunner{n.site.Exec, "ncn.wipe-start", func() { c.last(t, n, disks) }}
 			}
 			sums := n.imageChecksums(t)
+
 			err := n.runWipe(t, after)
 			t.Log(err)
+
 			require.Error(t, err)
-			require.ErrorContains(t, err, c.says)
+			require.ErrorContains(t, err, c.wantErr)
 			now := n.imageChecksums(t)
 			for name, sum := range sums {
 				require.Equal(t, sum, now[name], name)
@@ -293,9 +313,8 @@ func TestWipeRefusesLoopDevices(t *testing.T) {
 	}
 }
 
-// A drain leaves the pods of DaemonSets. Their containers sit in what containerd has mounted, even
-// when it has ended, and kubelet has mounted volumes for them below its own directory, which stay
-// when it ends. All that goes before the disks are erased.
+// DaemonSet pods survive a drain. Their containers keep containerd's disk busy, and their volumes
+// stay mounted below the kubelet's directory. The wipe stops and unmounts them before erasing.
 func TestWipeUnderPodsOfDaemonSets(t *testing.T) {
 	logDuration(t)
 	n := startNode(t)
@@ -307,6 +326,7 @@ mount "$2" /var/lib/kubelet
 token=/var/lib/kubelet/pods/6f1c/volumes/kubernetes.io~projected/token
 mkdir -p "$token"
 mount -t tmpfs tmpfs "$token"`, disks[0].dev, disks[1].dev)
+
 	container := startProcess(t, t.TempDir()+"/log", findProgram(t, "nsenter", "util-linux"),
 		fmt.Sprintf("--mount=/proc/%d/ns/mnt", n.cmd.Process.Pid),
 		"/bin/sh", "-c", "cd /var/lib/containerd && echo runs && exec sleep 300")
@@ -319,20 +339,22 @@ mount -t tmpfs tmpfs "$token"`, disks[0].dev, disks[1].dev)
 	for _, d := range disks {
 		require.Empty(t, readSignatures(t, d.dev))
 	}
-	asked := n.readGuardLog(t)
-	require.Equal(t,
-		[]string{"systemctl disable --now kubelet.service", "crictl pods --quiet", "crictl --timeout 60s stopp " + pod,
-			"systemctl disable --now containerd.service", "umount --recursive /var/lib/kubelet",
-			"umount --recursive /var/lib/containerd"}, asked[:6])
+	wantFirst := []string{
+		"systemctl disable --now kubelet.service",
+		"crictl pods --quiet",
+		"crictl --timeout 60s stopp " + pod,
+		"systemctl disable --now containerd.service",
+		"umount --recursive /var/lib/kubelet",
+		"umount --recursive /var/lib/containerd",
+	}
+	require.Equal(t, wantFirst, n.readGuardLog(t)[:len(wantFirst)])
 }
 
-// A disk that a process holds, or that is mounted where the node's own list of mounts does not
-// reach, as in a container, shows nothing of it in any list. The kernel knows, and is asked about
-// every disk before the first is written to: the wipe stops, says where, has erased nothing, and
-// does not arm the node.
+// No listing shows that a disk is held by a process or mounted in another namespace. The wipe
+// therefore opens every disk exclusively before its first write, and stops if one is busy.
 func TestWipeStopsAtAHeldDisk(t *testing.T) {
 	logDuration(t)
-	for name, hold := range map[string]func(t *testing.T, dev string){
+	tests := map[string]func(t *testing.T, dev string){
 		"by a process": holdDevice,
 		"mounted in another namespace": func(t *testing.T, dev string) {
 			dir := t.TempDir()
@@ -341,20 +363,24 @@ func TestWipeStopsAtAHeldDisk(t *testing.T) {
 				`mkdir "$2/at" && mount -o ro,noload "$1" "$2/at" && echo mounted && exec sleep 300`, "sh", dev, dir)
 			waitUntil(t, "it is mounted", func() bool { return p.countInLog(t, "mounted\n") == 1 })
 		},
-	} {
+	}
+	for name, hold := range tests {
 		t.Run(name, func(t *testing.T) {
 			n := startNode(t)
 			disks := addDisksWithData(t, n)
 			slices.SortFunc(disks, func(a, b loop) int { return strings.Compare(a.wwn, b.wwn) }) // as they are erased
 			hold(t, disks[1].dev)
 			sums := n.imageChecksums(t)
+
 			err := n.runWipe(t)
 			t.Log(err)
+
 			require.Equal(t, lifecycle.Internal, lifecycle.KindOf(err))
 			require.ErrorContains(t, err, disks[1].dev+" is in use")
 			require.ErrorContains(t, err, "no disk was erased")
 			require.Empty(t, cmp.Diff(sums, n.imageChecksums(t)))
 			require.False(t, n.isArmed(t))
+
 			log := n.runInNamespace(t, `cat "/run/lifecycle/wipe/$1/state" "/run/lifecycle/wipe/$1/log"`, firstRun)
 			require.Contains(t, log, "failed "+disks[1].dev)
 			require.NotContains(t, log, "erasing\n")
@@ -366,7 +392,7 @@ func TestWipeStopsAtAHeldDisk(t *testing.T) {
 	}
 }
 
-// holdDevice opens a device for the test alone.
+// holdDevice opens a device exclusively until the test ends.
 func holdDevice(t *testing.T, dev string) {
 	t.Helper()
 	held, err := syscall.Open(dev, syscall.O_RDONLY|syscall.O_EXCL, 0)
@@ -374,8 +400,7 @@ func holdDevice(t *testing.T, dev string) {
 	t.Cleanup(func() { require.NoError(t, syscall.Close(held)) })
 }
 
-// A partition of a disk is held: its disk is, too. Asking changes nothing: the partitions are there
-// afterwards.
+// A busy partition also stops the wipe, and the check leaves all partitions in place.
 func TestWipeStopsAtAHeldPartition(t *testing.T) {
 	logDuration(t)
 	n := startNode(t)
@@ -383,14 +408,17 @@ func TestWipeStopsAtAHeldPartition(t *testing.T) {
 	createSparseFile(t, n.imagePath("parts.img"), 32*mib)
 	createGPT(t, n.imagePath("parts.img"), 8, 8)
 	parts := n.addDisk(t, "parts.img")
+
 	dir := t.TempDir()
 	number := n.runInNamespace(t, `cat "/sys/class/block/$1p1/dev"`, filepath.Base(parts.dev))
 	major, minor, _ := strings.Cut(number, ":")
 	commandOutput(t, findProgram(t, "mknod", "coreutils"), "-m", "600", dir+"/p1", "b", major, minor)
 	holdDevice(t, dir+"/p1")
 	sums := n.imageChecksums(t)
+
 	err := n.runWipe(t)
 	t.Log(err)
+
 	require.ErrorContains(t, err, parts.dev+"p1 is in use")
 	require.Empty(t, cmp.Diff(sums, n.imageChecksums(t)))
 	require.Equal(t, parts.dev+"\n"+parts.dev+"p1\n"+parts.dev+"p2",
@@ -407,15 +435,14 @@ func TestWipeStopsWhereADiskIsTaken(t *testing.T) {
 	slices.SortFunc(disks, func(a, b loop) int { return strings.Compare(a.wwn, b.wwn) })
 	require.NoError(t, os.WriteFile(n.imagePath("hold"), nil, 0o600))
 	sums := n.imageChecksums(t)
+
 	failed := make(chan error, 1)
 	go func() { failed <- n.runWipe(t) }()
-	waitUntil(t, "the erasing has begun", func() bool {
-		text, _ := os.ReadFile(n.imagePath("asked"))
-		return strings.Contains(string(text), "sgdisk")
-	})
+	n.waitUntilErasing(t)
 	holdDevice(t, disks[1].dev)
 	require.NoError(t, os.Remove(n.imagePath("hold")))
 	err := waitForError(t, testContext(t), failed)
+
 	require.Equal(t, lifecycle.Internal, lifecycle.KindOf(err))
 	require.ErrorContains(t, err, disks[1].dev+" is not erased")
 	now := n.imageChecksums(t)
@@ -424,14 +451,15 @@ func TestWipeStopsWhereADiskIsTaken(t *testing.T) {
 		require.Equal(t, sums[filepath.Base(d.image)], now[filepath.Base(d.image)])
 	}
 	require.False(t, n.isArmed(t))
+
 	log := n.runInNamespace(t, `cat "/run/lifecycle/wipe/$1/state" "/run/lifecycle/wipe/$1/log"`, firstRun)
 	require.Contains(t, log, "erased "+disks[0].dev+"\nfailed "+disks[1].dev)
 	require.Contains(t, log, "Device or resource busy")
 	n.readGuardLog(t)
 }
 
-// The kernel gives the disks other names after the plan was made, and the disk that the system runs
-// from gets that of one that is to be erased. They are known by what does not change.
+// The disks are renamed after planning, and the system disk gets the name of a disk that is to be
+// erased. The wipe identifies disks by WWN, so it still erases the right ones.
 func TestWipeFollowsRenamedDisks(t *testing.T) {
 	logDuration(t)
 	n := startNode(t)
@@ -441,6 +469,7 @@ func TestWipeFollowsRenamedDisks(t *testing.T) {
 	}
 	boot()
 	sums := n.imageChecksums(t)
+
 	require.NoError(t, n.runWipe(t, func() {
 		n.runInNamespace(t, "umount /run/initramfs/live")
 		was := []string{disks[0].dev, disks[1].dev, disks[2].dev}
@@ -456,6 +485,7 @@ func TestWipeFollowsRenamedDisks(t *testing.T) {
 		}
 		boot()
 	}))
+
 	require.Equal(t, sums["c.img"], n.imageChecksums(t)["c.img"])
 	for _, d := range disks[:2] {
 		require.Empty(t, readSignatures(t, d.image))
@@ -465,12 +495,13 @@ func TestWipeFollowsRenamedDisks(t *testing.T) {
 	}
 }
 
-// lsblk's FSTYPE is udev's memory, and empty for a formatted disk that udev has not seen. The wipe
+// lsblk's FSTYPE comes from udev, and is empty for a disk that udev has not seen. The wipe
 // probes each disk, and so finds foreign data anyway.
 func TestDisksAreProbed(t *testing.T) {
 	logDuration(t)
 	n := startNode(t)
 	disks := addDisksWithData(t, n)
+
 	require.Empty(t, n.runInNamespace(t, `lsblk --noheadings --output FSTYPE "$1"`, disks[0].dev))
 	require.Contains(t, string(mustRun(t, n.exec, n.sshd, scriptCommand(t, "ncn.disks")).Stdout),
 		"\nsignature "+disks[0].dev+" ext4\n")
@@ -482,6 +513,7 @@ func TestWipeOnce(t *testing.T) {
 	logDuration(t)
 	n := startNode(t)
 	disks := addDisksWithData(t, n)
+
 	require.NoError(t, n.runWipe(t))
 	require.Len(t, slices.DeleteFunc(n.readGuardLog(t), func(s string) bool {
 		return !strings.HasPrefix(s, "wipefs --all")
@@ -492,8 +524,9 @@ func TestWipeOnce(t *testing.T) {
 	}
 	sums := n.imageChecksums(t)
 
-	n.runs--
+	n.runs-- // reuses the run ID
 	require.ErrorIs(t, n.runWipe(t), lifecycle.Precondition, "the store knows that this run has been granted before")
+
 	permits, err := n.site.Backups.List(t.Context(), "ncn-permits/")
 	require.NoError(t, err)
 	for _, p := range permits { // leaves only the mark on the node
@@ -511,38 +544,37 @@ func TestWipeOnce(t *testing.T) {
 	n.readGuardLog(t)
 }
 
-// The connection is cut while the disks are being erased, and the server killed and started again:
-// the erasing continues, its end is seen, and each disk is erased once (I5, I9).
+// The connection is cut three times while the disks are being erased. The wipe continues on the
+// node, the owner sees it finish, and each disk is erased once (I5, I9).
 func TestWipeBehindACutConnection(t *testing.T) {
 	logDuration(t)
 	n := startNode(t)
 	disks := addDisksWithData(t, n)
 	require.NoError(t, os.WriteFile(n.imagePath("hold"), nil, 0o600))
+
 	failed := make(chan error, 1)
 	go func() { failed <- n.runWipe(t) }()
-	waitUntil(t, "the erasing has begun", func() bool {
-		text, _ := os.ReadFile(n.imagePath("asked"))
-		return strings.Contains(string(text), "sgdisk")
-	})
+	n.waitUntilErasing(t)
+
 	for range 3 {
 		accepted := n.countLogins(t)
-		for _, pid := range n.listChildren(t) {
-			n.killChild(t, pid)
-		}
-		waitUntil(t, "the owner is back, and looks", func() bool { return n.countLogins(t) > accepted })
+		n.killConnections(t)
+		waitUntil(t, "the owner has reconnected", func() bool { return n.countLogins(t) > accepted })
 	}
 	require.Empty(t, failed)
+
 	require.NoError(t, os.Remove(n.imagePath("hold")))
 	require.NoError(t, waitForError(t, testContext(t), failed))
-	asked := n.readGuardLog(t)
+
+	calls := n.readGuardLog(t)
 	for _, d := range disks {
 		require.Empty(t, readSignatures(t, d.dev))
-		require.Equal(t, 1, countEqual(asked, "wipefs --all "+d.dev))
+		require.Equal(t, 1, countEqual(calls, "wipefs --all "+d.dev))
 	}
 	require.True(t, n.isArmed(t))
 }
 
-// Before anything else: what a node that is played here can reach is what it was shown.
+// The other wipe tests are safe only if the simulated node cannot reach this machine's disks.
 func TestNodeSeesOnlyItsDisks(t *testing.T) {
 	logDuration(t)
 	n := startNode(t)
@@ -550,16 +582,18 @@ func TestNodeSeesOnlyItsDisks(t *testing.T) {
 	createGPT(t, n.imagePath("mine.img"), 2)
 	createSparseFile(t, n.imagePath("other.img"), 8*mib)
 	mine := n.addDisk(t, "mine.img")
-	n.attachImage(t, "other.img", false)
+	n.attachImage(t, "other.img")
+
 	require.Equal(t, mine.dev+"\n"+mine.dev+"p1", n.runInNamespace(t, "find /dev -type b | sort"))
 	out := string(mustRun(t, n.exec, n.sshd, scriptCommand(t, "ncn.disks")).Stdout)
 	require.Contains(t, out, mine.wwn)
 	require.Contains(t, out, "\nsignature "+mine.dev+" gpt\n")
 	require.Equal(t, 2, strings.Count(out, `"name"`))
+
 	which := lifecycle.Command{Name: "which", Script: `set -eu
 for name in wipefs sgdisk umount vgchange vgremove mdadm lsblk systemctl; do command -v "$name"; done | sed 's,/[^/]*$,,' | sort -u`}
 	require.Equal(t, filepath.Dir(n.images)+"/bin\n", string(mustRun(t, n.exec, n.sshd, which).Stdout))
-	require.NoFileExists(t, "/etc/cray/xname", "what the node has stays its own")
+	require.NoFileExists(t, "/etc/cray/xname", "the node's files stay in its namespace")
 }
 
 // An empty mark would make the intact node look wiped.
@@ -570,7 +604,9 @@ func TestWipeOnAFullRootNamesTheCauseAndLeavesNoMark(t *testing.T) {
 	n.runInNamespace(t, `mkdir -p "$1" && mount -t tmpfs -o size=4k full "$1" && head -c 4096 /dev/zero >"$1/log"`,
 		"/var/lib/lifecycle")
 	before := n.imageChecksums(t)
+
 	err := n.runWipe(t)
+
 	require.Equal(t, before, n.imageChecksums(t))
 	require.NotContains(t, n.runInNamespace(t, "ls /var/lib/lifecycle"), "wiped")
 	require.ErrorContains(t, err, "full or read-only")

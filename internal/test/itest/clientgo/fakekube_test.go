@@ -7,6 +7,7 @@ import (
 	"log"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -41,24 +42,25 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // newTestCluster returns a cluster with some pods.
 func newTestCluster(t *testing.T) *fakes.Cluster {
 	t.Helper()
-	w := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 3})
-	k := w.Kubernetes()
+	cluster := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 3})
+	k := cluster.Kubernetes()
 	k.AddWorkload(memkube.Workload{
 		Kind: "Deployment", Namespace: "services", Name: "web", Replicas: 4, Grace: time.Second,
 		StopTime: time.Millisecond,
 	})
-	k.AddWorkload(memkube.Workload{Kind: "StatefulSet", Namespace: "services", Name: "db", Replicas: 3,
-		Grace: time.Second, StopTime: time.Millisecond,
-		On: []string{"ncn-w001", "ncn-w002", "ncn-w003"}})
-	return w
+	k.AddWorkload(memkube.Workload{
+		Kind: "StatefulSet", Namespace: "services", Name: "db", Replicas: 3, Grace: time.Second,
+		StopTime: time.Millisecond, On: []string{"ncn-w001", "ncn-w002", "ncn-w003"},
+	})
+	return cluster
 }
 
-// startTestServer serves a cluster, and returns a client of it. Everything ends with the test.
+// startTestServer serves a cluster until the test ends, and returns a clientset for it.
 func startTestServer(t *testing.T, cfg fakekube.Config) (*kubernetes.Clientset, *httptest.Server, *fakekube.Handler) {
 	t.Helper()
 	handler := fakekube.New(cfg)
 	server := httptest.NewUnstartedServer(handler)
-	server.Config.ErrorLog = log.New(io.Discard, "", 0) // connections end in the middle of everything
+	server.Config.ErrorLog = log.New(io.Discard, "", 0) // the tests drop connections on purpose
 	server.StartTLS()
 	t.Cleanup(func() {
 		handler.Close()
@@ -72,6 +74,7 @@ func newClientset(t *testing.T, server *httptest.Server, token lifecycle.Secret)
 	config, err := clientcmd.RESTConfigFromKubeConfig(fakekube.Kubeconfig(server.URL, token, server.Certificate()))
 	require.NoError(t, err)
 	config.QPS = -1
+
 	connections, err := rest.HTTPClientFor(config)
 	require.NoError(t, err)
 	t.Cleanup(connections.CloseIdleConnections)
@@ -88,8 +91,8 @@ func contextWithTimeout(t *testing.T) context.Context {
 }
 
 func TestGetAndList(t *testing.T) {
-	w := newTestCluster(t)
-	clients, _, _ := startTestServer(t, fakekube.Config{Cluster: w})
+	cluster := newTestCluster(t)
+	clients, _, _ := startTestServer(t, fakekube.Config{Cluster: cluster})
 	ctx := contextWithTimeout(t)
 
 	node, err := clients.CoreV1().Nodes().Get(ctx, "ncn-w002", metav1.GetOptions{})
@@ -117,18 +120,19 @@ func TestGetAndList(t *testing.T) {
 
 	_, err = clients.CoreV1().Pods("").List(ctx, metav1.ListOptions{FieldSelector: "spec.color=red"})
 	require.True(t, apierrors.IsBadRequest(err), err)
+
 	_, err = clients.BatchV1().Jobs("").List(ctx, metav1.ListOptions{})
-	require.True(t, apierrors.IsNotFound(err), "what is not served: %v", err)
+	require.True(t, apierrors.IsNotFound(err), "the fake does not serve Jobs: %v", err)
 }
 
 func TestChunks(t *testing.T) {
-	w := newTestCluster(t)
+	cluster := newTestCluster(t)
 	for i := range 25 {
-		w.Kubernetes().AddPod(kube.Pod{
+		cluster.Kubernetes().AddPod(kube.Pod{
 			Meta: kube.Meta{Namespace: "many", Name: fmt.Sprintf("p-%02d", i)}, Node: "ncn-w001",
 		})
 	}
-	clients, _, handler := startTestServer(t, fakekube.Config{Cluster: w})
+	clients, _, handler := startTestServer(t, fakekube.Config{Cluster: cluster})
 	ctx := contextWithTimeout(t)
 	pods := clients.CoreV1().Pods("many")
 
@@ -137,8 +141,8 @@ func TestChunks(t *testing.T) {
 	require.Len(t, first.Items, 10)
 	require.EqualValues(t, 15, *first.RemainingItemCount)
 
-	// The list is the same all the way, whatever happens meanwhile.
-	w.Kubernetes().AddPod(kube.Pod{Meta: kube.Meta{Namespace: "many", Name: "p-15-later"}, Node: "ncn-w001"})
+	// All chunks come from one snapshot, even if the pods change in between.
+	cluster.Kubernetes().AddPod(kube.Pod{Meta: kube.Meta{Namespace: "many", Name: "p-15-later"}, Node: "ncn-w001"})
 	names := podNames(first)
 	token := first.Continue
 	for token != "" {
@@ -151,8 +155,8 @@ func TestChunks(t *testing.T) {
 	require.Len(t, names, 25)
 	require.NotContains(t, names, "p-15-later")
 
-	// A list that is not kept any more is 410, with a token for what there is now.
-	restarted, _, _ := startTestServer(t, fakekube.Config{Cluster: w})
+	// An expired snapshot results in 410, with a token that continues in the current state.
+	restarted, _, _ := startTestServer(t, fakekube.Config{Cluster: cluster})
 	_, err = restarted.CoreV1().Pods("many").List(ctx, metav1.ListOptions{Limit: 10, Continue: first.Continue})
 	require.True(t, apierrors.IsResourceExpired(err), err)
 	var status *apierrors.StatusError
@@ -160,10 +164,11 @@ func TestChunks(t *testing.T) {
 	rest, err := pods.List(ctx, metav1.ListOptions{Continue: status.ErrStatus.Continue})
 	require.NoError(t, err)
 	require.Len(t, rest.Items, 16)
+
 	_, err = pods.List(ctx, metav1.ListOptions{Continue: "nonsense"})
 	require.True(t, apierrors.IsBadRequest(err), err)
 
-	// Versions.
+	// A resourceVersion that is too old or too new is rejected, and "0" means any.
 	_, err = pods.List(ctx, metav1.ListOptions{
 		ResourceVersion: "1", ResourceVersionMatch: metav1.ResourceVersionMatchExact,
 	})
@@ -184,8 +189,8 @@ func podNames(list *corev1.PodList) []string {
 }
 
 func TestChangeNodes(t *testing.T) {
-	w := newTestCluster(t)
-	clients, _, _ := startTestServer(t, fakekube.Config{Cluster: w})
+	cluster := newTestCluster(t)
+	clients, _, _ := startTestServer(t, fakekube.Config{Cluster: cluster})
 	ctx := contextWithTimeout(t)
 	nodes := clients.CoreV1().Nodes()
 
@@ -199,7 +204,8 @@ func TestChangeNodes(t *testing.T) {
 		[]byte(`[{"op":"replace","path":"/metadata/labels/x","value":"2"}]`), metav1.PatchOptions{})
 	require.NoError(t, err)
 	require.Equal(t, "2", patched.Labels["x"])
-	kept, _ := w.Kubernetes().Node("ncn-w001")
+
+	kept, _ := cluster.Kubernetes().Node("ncn-w001")
 	require.True(t, kept.Unschedulable)
 	require.Equal(t, "2", kept.Labels["x"])
 
@@ -208,21 +214,19 @@ func TestChangeNodes(t *testing.T) {
 		metav1.PatchOptions{DryRun: []string{metav1.DryRunAll}})
 	require.NoError(t, err)
 	require.False(t, dry.Spec.Unschedulable)
-	kept, _ = w.Kubernetes().Node("ncn-w001")
+	kept, _ = cluster.Kubernetes().Node("ncn-w001")
 	require.True(t, kept.Unschedulable)
 
 	patched.Spec.Unschedulable = false
 	updated, err := nodes.Update(ctx, patched, metav1.UpdateOptions{})
 	require.NoError(t, err)
 	require.False(t, updated.Spec.Unschedulable)
+
 	patched.Labels["x"] = "3"
 	_, err = nodes.Update(ctx, patched, metav1.UpdateOptions{})
 	require.True(t, apierrors.IsConflict(err))
-	require.EqualError(
-		t,
-		err,
-		`Operation cannot be fulfilled on nodes "ncn-w001": the object has been modified; please apply your changes to the latest version and try again`,
-	)
+	require.EqualError(t, err, `Operation cannot be fulfilled on nodes "ncn-w001": the object has been modified; `+
+		`please apply your changes to the latest version and try again`)
 
 	_, err = nodes.Patch(ctx, "ncn-w001", types.ApplyPatchType, []byte(`{}`), metav1.PatchOptions{FieldManager: "x"})
 	require.True(t, apierrors.IsUnsupportedMediaType(err), err)
@@ -240,12 +244,12 @@ func newEviction(name string, options *metav1.DeleteOptions) *policyv1.Eviction 
 }
 
 func TestEvict(t *testing.T) {
-	w := newTestCluster(t)
-	clients, _, _ := startTestServer(t, fakekube.Config{Cluster: w})
+	cluster := newTestCluster(t)
+	clients, _, _ := startTestServer(t, fakekube.Config{Cluster: cluster})
 	ctx := contextWithTimeout(t)
 	policy := clients.PolicyV1().Evictions("services")
 	web := []string{}
-	for _, p := range w.Kubernetes().Pods() {
+	for _, p := range cluster.Kubernetes().Pods() {
 		if p.Labels["app"] == "web" {
 			web = append(web, p.Name)
 		}
@@ -253,7 +257,7 @@ func TestEvict(t *testing.T) {
 
 	require.NoError(t, policy.Evict(ctx,
 		newEviction(web[0], &metav1.DeleteOptions{DryRun: []string{metav1.DryRunAll}})))
-	require.True(t, podExists(w, web[0]), "a dry run")
+	require.True(t, podExists(cluster, web[0]), "a dry run")
 
 	wrong := types.UID("another")
 	err := policy.Evict(ctx, newEviction(web[0],
@@ -262,7 +266,7 @@ func TestEvict(t *testing.T) {
 	require.ErrorContains(t, err, "the UID in the precondition (another) does not match the UID in record (")
 
 	require.NoError(t, policy.Evict(ctx, newEviction(web[0], nil)))
-	require.Eventually(t, func() bool { return !podExists(w, web[0]) }, time.Minute, 5*time.Millisecond)
+	require.Eventually(t, func() bool { return !podExists(cluster, web[0]) }, time.Minute, 5*time.Millisecond)
 	err = policy.Evict(ctx, newEviction(web[0], nil))
 	require.True(t, apierrors.IsNotFound(err), err)
 
@@ -270,81 +274,83 @@ func TestEvict(t *testing.T) {
 		&policyv1beta1.Eviction{ObjectMeta: metav1.ObjectMeta{Namespace: "services", Name: web[1]}})
 	require.True(t, apierrors.IsBadRequest(err), err)
 
-	w.Kubernetes().AddBudget(
-		kube.PodDisruptionBudget{Meta: kube.Meta{Namespace: "services", Name: "one"}, MinAvailable: "100%",
-			Selector: &kube.Selector{MatchLabels: map[string]string{"app": "db"}}},
-	)
+	cluster.Kubernetes().AddBudget(kube.PodDisruptionBudget{
+		Meta: kube.Meta{Namespace: "services", Name: "one"}, MinAvailable: "100%",
+		Selector: &kube.Selector{MatchLabels: map[string]string{"app": "db"}},
+	})
 	err = policy.Evict(ctx, newEviction("db-0", nil))
 	require.True(t, apierrors.IsTooManyRequests(err), err)
 	require.True(t, apierrors.HasStatusCause(err, policyv1.DisruptionBudgetCause), err)
 	require.EqualError(t, err, "Cannot evict pod as it would violate the pod's disruption budget.")
 
-	w.Kubernetes().AddBudget(kube.PodDisruptionBudget{
+	cluster.Kubernetes().AddBudget(kube.PodDisruptionBudget{
 		Meta: kube.Meta{Namespace: "services", Name: "two"}, MinAvailable: "1", Selector: &kube.Selector{},
 	})
 	err = policy.Evict(ctx, newEviction("db-0", nil))
 	require.True(t, apierrors.IsInternalError(err), err)
 	require.ErrorContains(t, err,
 		"This pod has more than one PodDisruptionBudget, which the eviction subresource does not support.")
-	require.True(t, podExists(w, "db-0"))
+	require.True(t, podExists(cluster, "db-0"))
 }
 
-func podExists(w *fakes.Cluster, name string) bool {
-	for _, p := range w.Kubernetes().Pods() {
-		if p.Name == name {
-			return true
-		}
-	}
-	return false
+func podExists(cluster *fakes.Cluster, name string) bool {
+	return slices.ContainsFunc(cluster.Kubernetes().Pods(), func(p kube.Pod) bool { return p.Name == name })
 }
 
 func TestDelete(t *testing.T) {
-	w := newTestCluster(t)
-	clients, _, _ := startTestServer(t, fakekube.Config{Cluster: w})
+	cluster := newTestCluster(t)
+	clients, _, _ := startTestServer(t, fakekube.Config{Cluster: cluster})
 	ctx := contextWithTimeout(t)
-	lone := w.Kubernetes().AddPod(kube.Pod{Meta: kube.Meta{Namespace: "services", Name: "lone"}, Node: "ncn-w001"})
+	lone := cluster.Kubernetes().AddPod(kube.Pod{
+		Meta: kube.Meta{Namespace: "services", Name: "lone"}, Node: "ncn-w001",
+	})
 	pods := clients.CoreV1().Pods("services")
 
-	wrong, version := types.UID("another"), "1"
+	wrong := types.UID("another")
+	version := "1"
 	for _, p := range []*metav1.Preconditions{{UID: &wrong}, {ResourceVersion: &version}} {
 		err := pods.Delete(ctx, "lone", metav1.DeleteOptions{Preconditions: p})
 		require.True(t, apierrors.IsConflict(err), err)
 		require.ErrorContains(t, err, `Operation cannot be fulfilled on Pod "lone": the `)
 	}
+
 	require.NoError(t, pods.Delete(ctx, "lone", metav1.DeleteOptions{DryRun: []string{metav1.DryRunAll}}))
-	require.True(t, podExists(w, "lone"))
-	uid, now := types.UID(lone.UID), int64(0)
+	require.True(t, podExists(cluster, "lone"))
+
+	uid := types.UID(lone.UID)
+	now := int64(0)
 	require.NoError(t, pods.Delete(ctx, "lone", metav1.DeleteOptions{
 		GracePeriodSeconds: &now, Preconditions: &metav1.Preconditions{UID: &uid},
 	}))
-	require.False(t, podExists(w, "lone"))
+	require.False(t, podExists(cluster, "lone"))
 	require.True(t, apierrors.IsNotFound(pods.Delete(ctx, "lone", metav1.DeleteOptions{})))
 
 	err := clients.CoreV1().Nodes().Delete(ctx, "ncn-w003",
 		metav1.DeleteOptions{Preconditions: &metav1.Preconditions{UID: &wrong}})
 	require.True(t, apierrors.IsConflict(err), err)
-	_, there := w.Kubernetes().Node("ncn-w003")
-	require.True(t, there)
+	_, exists := cluster.Kubernetes().Node("ncn-w003")
+	require.True(t, exists)
+
 	err = clients.CoreV1().Nodes().DeleteCollection(ctx, metav1.DeleteOptions{}, metav1.ListOptions{})
 	require.True(t, apierrors.IsMethodNotSupported(err), err)
 }
 
-// nextWatchEvent reads the next event of a watch.
-func nextWatchEvent(t *testing.T, w watch.Interface) watch.Event {
+func nextWatchEvent(t *testing.T, watcher watch.Interface) watch.Event {
 	t.Helper()
 	select {
-	case e, ok := <-w.ResultChan():
+	case e, ok := <-watcher.ResultChan():
 		require.True(t, ok, "the watch ended")
 		return e
 	case <-time.After(time.Minute):
-		require.Fail(t, "the watch told nothing")
+		require.Fail(t, "the watch sent no event")
 		return watch.Event{}
 	}
 }
 
-func nextNodeEvent(t *testing.T, w watch.Interface) (what string, version string) {
+// nextNodeEvent returns the next event as "TYPE name", and the Node's resourceVersion.
+func nextNodeEvent(t *testing.T, watcher watch.Interface) (what string, version string) {
 	t.Helper()
-	e := nextWatchEvent(t, w)
+	e := nextWatchEvent(t, watcher)
 	node, ok := e.Object.(*corev1.Node)
 	require.True(t, ok, "%T", e.Object)
 	return string(e.Type) + " " + node.Name, node.ResourceVersion
@@ -353,8 +359,8 @@ func nextNodeEvent(t *testing.T, w watch.Interface) (what string, version string
 // A watch with a selector reports ADDED for objects that start to match, and DELETED for those that
 // stop.
 func TestWatch(t *testing.T) {
-	w := newTestCluster(t)
-	clients, _, _ := startTestServer(t, fakekube.Config{Cluster: w})
+	cluster := newTestCluster(t)
+	clients, _, _ := startTestServer(t, fakekube.Config{Cluster: cluster})
 	ctx := contextWithTimeout(t)
 	list, err := clients.CoreV1().Nodes().List(ctx, metav1.ListOptions{})
 	require.NoError(t, err)
@@ -369,15 +375,15 @@ func TestWatch(t *testing.T) {
 	require.NoError(t, err)
 	defer labelled.Stop()
 	what, _ := nextNodeEvent(t, labelled)
-	require.Equal(t, "ADDED ncn-w001", what, "without a version, what is there comes first")
+	require.Equal(t, "ADDED ncn-w001", what, "without a version, the existing objects come first")
 
-	w.Kubernetes().Cordon("ncn-w001", "root")
+	cluster.Kubernetes().Cordon("ncn-w001", "root")
 	what, added := nextNodeEvent(t, cordoned)
 	require.Equal(t, "ADDED ncn-w001", what)
 	what, _ = nextNodeEvent(t, labelled)
 	require.Equal(t, "MODIFIED ncn-w001", what)
 
-	w.Kubernetes().Uncordon("ncn-w001")
+	cluster.Kubernetes().Uncordon("ncn-w001")
 	for {
 		what, version := nextNodeEvent(t, cordoned)
 		if what != "MODIFIED ncn-w001" { // the controller's taint
@@ -398,12 +404,14 @@ func TestWatch(t *testing.T) {
 
 // A watch from an expired version reports 410 as an event.
 func TestWatchGone(t *testing.T) {
-	w := newTestCluster(t)
-	clients, _, _ := startTestServer(t, fakekube.Config{Cluster: w})
-	w.Kubernetes().CompactWatchHistory()
+	cluster := newTestCluster(t)
+	clients, _, _ := startTestServer(t, fakekube.Config{Cluster: cluster})
+	cluster.Kubernetes().CompactWatchHistory()
+
 	watching, err := clients.CoreV1().Pods("").Watch(contextWithTimeout(t), metav1.ListOptions{ResourceVersion: "1"})
 	require.NoError(t, err)
 	defer watching.Stop()
+
 	e := nextWatchEvent(t, watching)
 	require.Equal(t, watch.Error, e.Type)
 	require.True(t, apierrors.IsResourceExpired(apierrors.FromObject(e.Object)), e.Object)
@@ -414,28 +422,34 @@ func TestInformer(t *testing.T) {
 	featurestesting.SetFeatureDuringTest(t, features.WatchListClient, true) // the default since 0.35
 	for _, plain := range []bool{false, true} {
 		t.Run(fmt.Sprintf("plain=%v", plain), func(t *testing.T) {
-			w := newTestCluster(t)
+			cluster := newTestCluster(t)
 			var mu sync.Mutex
-			asked := map[string]int{}
-			clients, _, _ := startTestServer(t,
-				fakekube.Config{Cluster: w, NoWatchList: plain, OnEvent: func(e fakekube.Event) {
-					mu.Lock()
-					defer mu.Unlock()
-					asked[e.Verb]++
-				}})
+			requests := map[string]int{}
+			countRequest := func(e fakekube.Event) {
+				mu.Lock()
+				defer mu.Unlock()
+				requests[e.Verb]++
+			}
+			clients, _, _ := startTestServer(t, fakekube.Config{
+				Cluster: cluster, NoWatchList: plain, OnEvent: countRequest,
+			})
+
 			ctx, cancel := context.WithCancel(contextWithTimeout(t))
 			factory := informers.NewSharedInformerFactory(clients, 0)
 			pods := factory.Core().V1().Pods()
 			informer := pods.Informer()
 			factory.Start(ctx.Done())
 			require.True(t, cache.WaitForCacheSync(ctx.Done(), informer.HasSynced))
-			require.Len(t, informer.GetStore().List(), len(w.Kubernetes().Pods()))
+			require.Len(t, informer.GetStore().List(), len(cluster.Kubernetes().Pods()))
 
-			w.Kubernetes().AddPod(kube.Pod{Meta: kube.Meta{Namespace: "services", Name: "late"}, Node: "ncn-w001"})
+			cluster.Kubernetes().AddPod(kube.Pod{
+				Meta: kube.Meta{Namespace: "services", Name: "late"}, Node: "ncn-w001",
+			})
 			require.Eventually(t, func() bool {
 				_, err := pods.Lister().Pods("services").Get("late")
 				return err == nil
 			}, time.Minute, 5*time.Millisecond)
+
 			now := int64(0)
 			require.NoError(t, clients.CoreV1().Pods("services").Delete(ctx, "late",
 				metav1.DeleteOptions{GracePeriodSeconds: &now}))
@@ -443,38 +457,42 @@ func TestInformer(t *testing.T) {
 				_, err := pods.Lister().Pods("services").Get("late")
 				return apierrors.IsNotFound(err)
 			}, time.Minute, 5*time.Millisecond)
+
 			cancel()
 			factory.Shutdown()
 			mu.Lock()
 			defer mu.Unlock()
-			require.Equal(t, plain, asked["list"] > 0, "%v", asked)
-			require.Positive(t, asked["watch"])
+			require.Equal(t, plain, requests["list"] > 0, "%v", requests)
+			require.Positive(t, requests["watch"])
 		})
 	}
 }
 
 // Stopping the server ends its watches. goleak checks for leaked goroutines.
 func TestServerEnds(t *testing.T) {
-	for name, end := range map[string]func(*httptest.Server, *fakekube.Handler){
+	tests := map[string]func(*httptest.Server, *fakekube.Handler){
 		"handler":  func(_ *httptest.Server, h *fakekube.Handler) { h.Close() },
 		"close":    func(s *httptest.Server, _ *fakekube.Handler) { _ = s.Config.Close() },
 		"shutdown": func(s *httptest.Server, _ *fakekube.Handler) { _ = s.Config.Shutdown(context.Background()) },
 		"clients":  func(s *httptest.Server, _ *fakekube.Handler) { s.CloseClientConnections() },
-	} {
+	}
+	for name, end := range tests {
 		t.Run(name, func(t *testing.T) {
 			clients, server, handler := startTestServer(t, fakekube.Config{Cluster: newTestCluster(t)})
 			ctx := contextWithTimeout(t)
 			var watches []watch.Interface
 			for range 3 {
-				w, err := clients.CoreV1().Pods("").Watch(ctx,
+				watcher, err := clients.CoreV1().Pods("").Watch(ctx,
 					metav1.ListOptions{FieldSelector: "metadata.name=nobody", AllowWatchBookmarks: true})
 				require.NoError(t, err)
-				watches = append(watches, w)
+				watches = append(watches, watcher)
 			}
+
 			end(server, handler)
-			for _, w := range watches {
+
+			for _, watcher := range watches {
 				select {
-				case <-w.ResultChan():
+				case <-watcher.ResultChan():
 				case <-time.After(time.Minute):
 					require.Fail(t, "the watch continues")
 				}
@@ -490,16 +508,19 @@ func TestServerEnds(t *testing.T) {
 func TestToken(t *testing.T) {
 	token := lifecycle.NewSecret("s3cr3t")
 	clients, server, _ := startTestServer(t, fakekube.Config{Cluster: newTestCluster(t), Token: token})
+
 	_, err := clients.CoreV1().Nodes().List(contextWithTimeout(t), metav1.ListOptions{})
 	require.NoError(t, err)
-	_, err = newClientset(t, server, lifecycle.NewSecret("guess")).CoreV1().Nodes().List(contextWithTimeout(t),
-		metav1.ListOptions{})
+
+	wrongToken := newClientset(t, server, lifecycle.NewSecret("guess"))
+	_, err = wrongToken.CoreV1().Nodes().List(contextWithTimeout(t), metav1.ListOptions{})
 	require.True(t, apierrors.IsUnauthorized(err), err)
-	_, err = newClientset(t, server, lifecycle.Secret{}).CoreV1().Nodes().List(contextWithTimeout(t),
-		metav1.ListOptions{})
+
+	anonymous := newClientset(t, server, lifecycle.Secret{})
+	_, err = anonymous.CoreV1().Nodes().List(contextWithTimeout(t), metav1.ListOptions{})
 	require.True(t, apierrors.IsUnauthorized(err), err)
-	_, err = newClientset(t, server, lifecycle.Secret{}).Discovery().ServerVersion()
-	require.NoError(t, err, "the version is for everybody")
+	_, err = anonymous.Discovery().ServerVersion()
+	require.NoError(t, err, "the version needs no token")
 }
 
 func TestForbidden(t *testing.T) {
@@ -510,15 +531,19 @@ func TestForbidden(t *testing.T) {
 		},
 	})
 	ctx := contextWithTimeout(t)
+
 	_, err := clients.CoreV1().Pods("").List(ctx, metav1.ListOptions{})
 	require.NoError(t, err)
+
 	const user = `User "lifecycle" cannot `
 	_, err = clients.CoreV1().Nodes().List(ctx, metav1.ListOptions{})
 	require.True(t, apierrors.IsForbidden(err))
 	require.EqualError(t, err, `nodes is forbidden: `+user+`list resource "nodes" in API group "" at the cluster scope`)
+
 	err = clients.PolicyV1().Evictions("services").Evict(ctx, newEviction("db-0", nil))
 	require.EqualError(t, err,
 		`pods "db-0" is forbidden: `+user+`create resource "pods/eviction" in API group "" in the namespace "services"`)
+
 	_, err = clients.PolicyV1().PodDisruptionBudgets("services").Get(ctx, "b", metav1.GetOptions{})
 	require.EqualError(t, err, `poddisruptionbudgets.policy "b" is forbidden: `+user+
 		`get resource "poddisruptionbudgets" in API group "policy" in the namespace "services"`)
@@ -526,29 +551,31 @@ func TestForbidden(t *testing.T) {
 
 // Faults armed on the cluster apply to HTTP requests.
 func TestFaults(t *testing.T) {
-	w := newTestCluster(t)
-	clients, _, _ := startTestServer(t, fakekube.Config{Cluster: w})
+	cluster := newTestCluster(t)
+	clients, _, _ := startTestServer(t, fakekube.Config{Cluster: cluster})
 	ctx := contextWithTimeout(t)
 	cordon := func() error {
 		_, err := clients.CoreV1().Nodes().Patch(ctx, "ncn-w001", types.MergePatchType,
 			[]byte(`{"spec":{"unschedulable":true}}`), metav1.PatchOptions{})
 		return err
 	}
-	w.Fail(fakes.KubePatchNode.On("ncn-w001"), lifecycle.Unavailable)
+
+	cluster.Fail(fakes.KubePatchNode.On("ncn-w001"), lifecycle.Unavailable)
 	require.True(t, apierrors.IsServiceUnavailable(cordon()))
-	kept, _ := w.Kubernetes().Node("ncn-w001")
+	kept, _ := cluster.Kubernetes().Node("ncn-w001")
 	require.False(t, kept.Unschedulable)
 
-	w.LoseReply(fakes.KubePatchNode.On("ncn-w001"))
+	cluster.LoseReply(fakes.KubePatchNode.On("ncn-w001"))
 	err := cordon()
 	require.Error(t, err)
 	require.ErrorIs(t, err, io.EOF, "the connection ends without a response")
-	kept, _ = w.Kubernetes().Node("ncn-w001")
-	require.True(t, kept.Unschedulable, "and the effect is there")
+	kept, _ = cluster.Kubernetes().Node("ncn-w001")
+	require.True(t, kept.Unschedulable, "the patch was applied anyway")
 }
 
 func TestDiscovery(t *testing.T) {
 	clients, _, _ := startTestServer(t, fakekube.Config{Cluster: newTestCluster(t)})
+
 	_, lists, err := clients.Discovery().ServerGroupsAndResources()
 	require.NoError(t, err)
 	found := map[string]string{}
@@ -557,13 +584,18 @@ func TestDiscovery(t *testing.T) {
 			found[l.GroupVersion+" "+r.Name] = r.Kind
 		}
 	}
-	for name, kind := range map[string]string{
-		"v1 nodes": "Node", "v1 pods": "Pod", "v1 pods/eviction": "Eviction",
+	wantKinds := map[string]string{
+		"v1 nodes":                       "Node",
+		"v1 pods":                        "Pod",
+		"v1 pods/eviction":               "Eviction",
+		"v1 configmaps":                  "ConfigMap",
+		"apps/v1 daemonsets":             "DaemonSet",
 		"policy/v1 poddisruptionbudgets": "PodDisruptionBudget",
-		"apps/v1 daemonsets":             "DaemonSet", "v1 configmaps": "ConfigMap",
-	} {
+	}
+	for name, kind := range wantKinds {
 		require.Equal(t, kind, found[name], name)
 	}
+
 	_, err = clients.Discovery().OpenAPISchema()
 	require.NoError(t, err, "kubectl reads it as a protocol buffer")
 	paths, err := clients.Discovery().OpenAPIV3().Paths()
@@ -572,6 +604,7 @@ func TestDiscovery(t *testing.T) {
 	schema, err := paths["api/v1"].Schema("application/json")
 	require.NoError(t, err)
 	require.Contains(t, string(schema), "fieldValidation")
+
 	supported, err := discovery.IsResourceEnabled(clients.Discovery(), corev1.SchemeGroupVersion.WithResource("nodes"))
 	require.NoError(t, err)
 	require.True(t, supported)

@@ -15,7 +15,9 @@ import (
 
 func TestNewUsesTheCredentialsOfTheClientset(t *testing.T) {
 	clientset, _, _ := startTestServer(t, fakekube.Config{Cluster: newTestCluster(t), Token: lifecycle.NewSecret("t")})
+
 	n, err := kubeclient.New(clientset).Node(t.Context(), "ncn-w001")
+
 	require.NoError(t, err)
 	require.Equal(t, "ncn-w001", n.Name)
 	isReady, _ := n.Ready()
@@ -24,9 +26,13 @@ func TestNewUsesTheCredentialsOfTheClientset(t *testing.T) {
 
 func TestClientsetWithoutARESTClientIsInvalid(t *testing.T) {
 	for name, clientset := range map[string]kubernetes.Interface{"nil": nil, "fake": fake.NewClientset()} {
-		api := kubeclient.New(clientset)
-		_, err := api.Node(t.Context(), "w1")
-		require.ErrorIs(t, err, lifecycle.Invalid, name)
-		require.ErrorIs(t, api.WatchPods(t.Context(), kube.PodQuery{}, "1", nil), lifecycle.Invalid, name)
+		t.Run(name, func(t *testing.T) {
+			api := kubeclient.New(clientset)
+
+			_, err := api.Node(t.Context(), "w1")
+
+			require.ErrorIs(t, err, lifecycle.Invalid)
+			require.ErrorIs(t, api.WatchPods(t.Context(), kube.PodQuery{}, "1", nil), lifecycle.Invalid)
+		})
 	}
 }
