@@ -5,9 +5,9 @@
 //
 //	make -C internal/test kubelets
 //
-// reboots three workers in systemd-nspawn containers, and has every scene that needs no kernel of
-// its own. ncnctl logs in as an ordinary user with sudo. A container gets a new boot ID at each
-// start, but shares the host's kernel and uptime, and has no disks or resource limits. One scene
+// reboots three workers in systemd-nspawn containers, in all scenarios that need no separate
+// kernel. ncnctl logs in as an ordinary user with sudo. A container gets a new boot ID at each
+// start, but shares the host's kernel and uptime, and has no disks or resource limits. One subtest
 // runs the scripts for host services under a worker's systemd.
 //
 //	make -C internal/test control-plane
