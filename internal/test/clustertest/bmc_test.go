@@ -24,12 +24,13 @@ type chassis struct {
 	networkBoots int // power-ons with the override for PXE
 }
 
-// addBMC serves IPMI until the end of the scene, and returns the text of a site file that uses it.
+// addBMC serves IPMI until the test ends, and returns the text of a site file that uses it.
 func (l *netbootLab) addBMC(t *testing.T) (c *chassis, site string) {
 	c = &chassis{lab: l, boot: power.Boot{Device: power.DeviceNone}}
 	bmc, err := fakebmc.Serve(fakebmc.Config{Backend: c, Username: "root", Password: lifecycle.NewSecret("lab")})
 	require.NoError(t, err)
 	t.Cleanup(func() { bmc.Close() })
+
 	l.writeFile(t, "credentials", `{"bmc/`+bmc.Addr()+`": {"username": "root", "password": "lab"}}`)
 	return c, strings.NewReplacer(
 		"bmcs: {networkFirst: true}", "bmcs: {firmware: legacy}\ncredentials: credentials",
@@ -57,6 +58,7 @@ func (c *chassis) State(context.Context, power.BMC) (power.State, error) {
 func (c *chassis) Do(_ context.Context, _ power.BMC, a power.Action) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	switch l := c.lab; {
 	case a == power.ActionOff:
 		l.n1.machine.kill()

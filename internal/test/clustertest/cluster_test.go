@@ -49,7 +49,7 @@ type guest struct {
 	bootBanner string   // appears on the console once per boot
 }
 
-// cluster has the test's own access to guests and control plane.
+// cluster gives a test direct access to the guests and the control plane.
 type cluster struct {
 	ctx    context.Context // ends when the guests make no progress
 	dir    string
@@ -64,11 +64,13 @@ func newCluster(t *testing.T, script string) *cluster {
 		t.Skip("needs guest images; see `make -C internal/test help`")
 	}
 	require.Equal(t, 1, os.Getpid(), "the test needs its own namespaces; run it with internal/test/Makefile")
+
 	c := &cluster{dir: t.TempDir()}
 	// QEMU and worker.sh log the consoles, and the controller manager logs changes of nodes and
-	// pods. The disks tell nothing, because a stuck kubelet continues writing its log.
+	// pods. Disk writes do not count as progress, because a stuck kubelet keeps writing its log.
 	c.ctx = stall.Watch(t.Context(), c.filePath("qemu-*.log"), c.filePath("worker.sh-*.log"),
 		c.filePath("kube-controller-manager-*.log"), c.filePath("ncnctl-*.log"))
+
 	runIP(t, "link set lo up\nlink add br0 address 52:54:00:00:00:ff type bridge\naddress add %s/24 dev br0\n"+
 		"link set br0 up", hostIP)
 	return c
@@ -85,6 +87,7 @@ func startCluster(t *testing.T) *cluster {
 	c.writeFile(t, "id", private)
 	c.writeFile(t, "known_hosts", c.startGuest(t, 1, public)+c.startGuest(t, 2, public))
 	c.connectAsOps(t)
+
 	c.startControlPlane(t, c.startEtcd(t), nil)
 	c.applyManifests(t)
 	for _, g := range c.guests {
@@ -148,14 +151,16 @@ write_files:
   content: '{"cniVersion": "0.4.0", "name": "pods", "type": "ptp",
     "ipam": {"type": "host-local", "subnet": %q, "routes": [{"dst": "0.0.0.0/0"}]}}'
 `, loginKey, private, public, renderKubeconfig("admin"), pods))
-	g.machine = c.startProcess(t, "qemu-system-x86_64", "-name", g.Name, "-m", "768", "-nodefaults", "-display", "none",
-		"-serial", "stdio",
-		"-uuid", fmt.Sprint("11111111-0000-0000-0000-00000000000", n), "-device", "virtio-rng-pci",
+
+	g.machine = c.startProcess(t, "qemu-system-x86_64", "-name", g.Name, "-m", "768", "-nodefaults",
+		"-display", "none", "-serial", "stdio", "-device", "virtio-rng-pci",
+		"-uuid", fmt.Sprint("11111111-0000-0000-0000-00000000000", n),
 		"-drive", "file="+*images+"/disk,format=raw,if=virtio,snapshot=on",
 		"-netdev", "tap,id=net,script=no,downscript=no,ifname="+g.Name,
 		"-device", fmt.Sprint("virtio-net-pci,netdev=net,romfile=,mac=52:54:00:00:00:0", n),
 		"-kernel", *images+"/kernel", "-initrd", *images+"/initrd",
 		"-append", "root=/dev/vda rw "+readKernelParameters(t)+" ds=nocloud-net;s=http://"+hostIP+"/"+g.Name+"/")
+
 	c.guests = append(c.guests, g)
 	return g.Addr + " " + public + "\n"
 }
@@ -166,12 +171,13 @@ func (c *cluster) startEtcd(t *testing.T) []string {
 	return []string{"--etcd-servers=http://127.0.0.1:2379"}
 }
 
-// startControlPlane takes further flags for the API server and the controller manager.
+// startControlPlane starts the API server, the controller manager and the scheduler.
 func (c *cluster) startControlPlane(t *testing.T, apiFlags, managerFlags []string) {
 	key, err := rsa.GenerateKey(rand.Reader, 2048)
 	require.NoError(t, err)
 	c.writeFile(t, "sa.key",
 		string(pem.EncodeToMemory(&pem.Block{Type: "RSA PRIVATE KEY", Bytes: x509.MarshalPKCS1PrivateKey(key)})))
+
 	tokens := "admin,admin,1,system:masters\nncnctl,ncnctl,2\n"
 	for _, g := range c.guests { // a kubelet's token is the name of its node
 		tokens += fmt.Sprintf("%[1]s,system:node:%[1]s,%[1]s,system:nodes\n", g.Name)
@@ -180,6 +186,7 @@ func (c *cluster) startControlPlane(t *testing.T, apiFlags, managerFlags []strin
 	c.writeFile(t, "admin.conf", renderKubeconfig("admin"))
 	c.writeFile(t, "kubeconfig", renderKubeconfig("ncnctl"))
 	c.kube = kubeclient.NewFromConfig(kubeclient.Config{Kubeconfig: c.filePath("admin.conf")})
+
 	bin := *images + "/bin/"
 	api := c.startProcess(t, bin+"kube-apiserver", append(apiFlags,
 		"--cert-dir=certs", "--advertise-address="+hostIP,
@@ -190,6 +197,7 @@ func (c *cluster) startControlPlane(t *testing.T, apiFlags, managerFlags []strin
 		require.False(t, api.hasEnded(), "the control plane has ended")
 		return callAPI(t.Context(), http.MethodGet, "/readyz", "") == nil
 	})
+
 	common := []string{"--kubeconfig=admin.conf", "--leader-elect=false", "--secure-port=0"}
 	c.startProcess(t, bin+"kube-controller-manager", append(managerFlags, common...)...)
 	c.startProcess(t, bin+"kube-scheduler", common...)
@@ -200,11 +208,16 @@ func (c *cluster) applyManifests(t *testing.T) {
 	roles := strings.Split(readFile(t, "../../../kube/kubeclient/clusterrole.yaml"), "\n---\n")
 	bindings := strings.Split(readFile(t, "testdata/binding.yaml"), "\n---\n")
 	require.NoError(t, callAPI(t.Context(), http.MethodPost, "/api/v1/namespaces", roles[3]))
-	for collection, object := range map[string]string{
-		"clusterroles": roles[0], "namespaces/kube-system/roles": roles[2],
-		"clusterrolebindings": bindings[0], "namespaces/kube-system/rolebindings": bindings[1],
-		"namespaces/lifecycle-probe/roles": roles[4], "namespaces/lifecycle-probe/rolebindings": bindings[2],
-	} {
+
+	objects := map[string]string{
+		"clusterroles":                            roles[0],
+		"clusterrolebindings":                     bindings[0],
+		"namespaces/kube-system/roles":            roles[2],
+		"namespaces/kube-system/rolebindings":     bindings[1],
+		"namespaces/lifecycle-probe/roles":        roles[4],
+		"namespaces/lifecycle-probe/rolebindings": bindings[2],
+	}
+	for collection, object := range objects {
 		url := "/apis/rbac.authorization.k8s.io/v1/" + collection
 		require.NoError(t, callAPI(t.Context(), http.MethodPost, url, object))
 	}
@@ -229,6 +242,7 @@ clusters: [{name: test, cluster: {server: %q, insecure-skip-tls-verify: true}}]
 `, token, apiServer)
 }
 
+// callAPI sends a YAML request as the administrator. A PATCH is a server-side apply.
 func callAPI(ctx context.Context, method, path, yaml string) error {
 	client, err := rest.HTTPClientFor(&rest.Config{
 		BearerToken: "admin", TLSClientConfig: rest.TLSClientConfig{Insecure: true}, Timeout: time.Minute,
@@ -236,6 +250,7 @@ func callAPI(ctx context.Context, method, path, yaml string) error {
 	if err != nil {
 		return err
 	}
+
 	req, err := http.NewRequestWithContext(ctx, method, apiServer+path, strings.NewReader(yaml))
 	if err != nil {
 		return err
@@ -244,6 +259,7 @@ func callAPI(ctx context.Context, method, path, yaml string) error {
 	if method == http.MethodPatch {
 		req.Header.Set("Content-Type", "application/apply-patch+yaml")
 	}
+
 	_, err = fetchBody(client, req)
 	return err
 }
@@ -253,7 +269,7 @@ func (c *cluster) createObject(t *testing.T, collection, file string) {
 	require.NoError(t, callAPI(t.Context(), http.MethodPost, collection, readFile(t, file)))
 }
 
-// runOn runs a script that changes nothing on a guest, as soon as the guest admits the user.
+// runOn runs an idempotent script on a guest, and retries until the login succeeds.
 func (c *cluster) runOn(t *testing.T, g guest, script string) (output string) {
 	c.waitFor(t, "a login on "+g.Name, func() bool {
 		out, err := c.ssh.Run(c.ctx, g.Node, lifecycle.Command{Name: "test", Script: script})
@@ -262,57 +278,6 @@ func (c *cluster) runOn(t *testing.T, g guest, script string) (output string) {
 		return err == nil
 	})
 	return output
-}
-
-type process struct {
-	cmd   *exec.Cmd
-	log   string // file with the output
-	ended chan struct{}
-}
-
-// startProcess runs a program until the end of the test. A failed test shows the end of the output.
-func (c *cluster) startProcess(t *testing.T, program string, args ...string) *process {
-	log, err := os.CreateTemp(c.dir, filepath.Base(program)+"-*.log")
-	require.NoError(t, err)
-	defer log.Close()
-	p := &process{cmd: exec.Command(program, args...), log: log.Name(), ended: make(chan struct{})}
-	p.cmd.Dir, p.cmd.Stdout, p.cmd.Stderr = c.dir, log, log
-	require.NoError(t, p.cmd.Start())
-	go func() {
-		p.cmd.Wait()
-		close(p.ended)
-	}()
-	t.Cleanup(func() {
-		p.kill()
-		if text := readFile(t, p.log); t.Failed() {
-			t.Logf("%s %.20s:\n%s", filepath.Base(program), strings.Join(args, " "), text[max(0, len(text)-1000):])
-		}
-	})
-	return p
-}
-
-// runProgram runs a program in the test's directory, and returns its output.
-func (c *cluster) runProgram(t *testing.T, input, program string, args ...string) string {
-	var stderr strings.Builder
-	cmd := exec.CommandContext(c.ctx, program, args...)
-	cmd.Dir, cmd.Stdin, cmd.Stderr = c.dir, strings.NewReader(input), &stderr
-	out, err := cmd.Output()
-	require.NoError(t, err, "%s: %s%s", cmd, out, &stderr)
-	return string(out)
-}
-
-func (p *process) kill() {
-	p.cmd.Process.Kill()
-	<-p.ended
-}
-
-func (p *process) hasEnded() bool {
-	select {
-	case <-p.ended:
-		return true
-	default:
-		return false
-	}
 }
 
 // waitFor polls a condition for as long as the guests make progress.

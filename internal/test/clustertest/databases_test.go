@@ -32,13 +32,10 @@ func TestDatabases(t *testing.T) {
 	l.setUpSite(t, strings.Replace(undeclared, "archive:\n", "archive:\n"+services, 1))
 	l.fillDatabases(t)
 
-	scene := func(name string, play func(t *testing.T)) {
-		require.True(t, t.Run(name, play), "later scenes need intact databases")
-	}
-	scene("undeclared", l.refuseUndeclaredDatabases)
-	scene("backup", l.backUpRunningDatabases)
-	scene("rebuild", l.rebuildWhileOrdersArrive)
-	scene("restart", l.restartRestoredDatabases)
+	runOrStop(t, "undeclared", l.refuseUndeclaredDatabases)
+	runOrStop(t, "backup", l.backUpRunningDatabases)
+	runOrStop(t, "rebuild", l.rebuildWhileOrdersArrive)
+	runOrStop(t, "restart", l.restartRestoredDatabases)
 }
 
 // databaseLab is a lab whose worker stores numbered orders, each as a row and as a key.
@@ -48,7 +45,8 @@ type databaseLab struct {
 }
 
 func (l *databaseLab) refuseUndeclaredDatabases(t *testing.T) {
-	old, invocations := l.prepareWorker(t), l.runOn(t, *l.n1, listInvocations)
+	old := l.prepareWorker(t)
+	invocations := l.runOn(t, *l.n1, listInvocations)
 
 	refusal := l.waitForFailure(t, l.startNcnctl(t, rebuild+" --site undeclared.yaml"))
 
@@ -73,7 +71,8 @@ func (l *databaseLab) backUpRunningDatabases(t *testing.T) {
 // Orders arrive from the cordon until a database stops. Redis has the last ones only in memory: by
 // default it waits for 100 changes, or for an hour.
 func (l *databaseLab) rebuildWhileOrdersArrive(t *testing.T) {
-	old, oldAccounts := l.prepareWorker(t), l.runOn(t, *l.n1, listAccounts)
+	old := l.prepareWorker(t)
+	oldAccounts := l.runOn(t, *l.n1, listAccounts)
 	require.NoError(t, l.addOrder())
 	require.NotContains(t, l.runOn(t, *l.n1, "redis-cli info persistence"), "rdb_changes_since_last_save:0")
 

@@ -17,6 +17,7 @@ func (c *cluster) rebootAsANewUser(t *testing.T) {
 	firstBlock := regexp.MustCompile("(?s)```sh\n(.*?)\n```").FindStringSubmatch(guide)[1]
 	commands := strings.Split(strings.ReplaceAll(firstBlock, "worker1", "n2"), "\n")
 	require.Len(t, commands, 3)
+
 	start := c.logInAsOperator(t)
 	c.waitForSuccess(t, start(`test "$(id -u)" != 0 && test "$(ls .ssh)" = known_hosts && ssh 10.77.0.12 true`))
 
@@ -34,6 +35,7 @@ func (c *cluster) rebootAsANewUser(t *testing.T) {
 
 		require.NoFileExists(t, operatorHome+"/root.yaml")
 	})
+
 	t.Run("sudo asks for a password", func(t *testing.T) {
 		const rule = "n1/etc/sudoers.d/ops"
 		defer c.writeFile(t, rule, readFile(t, c.filePath(rule)))

@@ -21,25 +21,26 @@ func TestKubelets(t *testing.T) {
 	c.deployApp(t, "agent", "daemonsets", "testdata/daemonset.yaml", len(c.guests))
 	c.waitForReadyPods(t, "kube-public", len(c.guests)) // the static pods
 
-	c.runScene(t, "first", web, []string{"n2"}, c.rebootAsANewUser)
+	c.runScenario(t, "first", web, []string{"n2"}, c.rebootAsANewUser)
 
 	c.applyManifests(t)
-	c.runNcnctl(t, "nodes") // the audit log needs a request, whichever scenes are selected
-	c.runScene(t, "rolling", web, []string{"n1", "n2", "n3"}, c.rebootAllWithAwkwardPods)
-	c.runScene(t, "script", web, []string{"n1", "n2"}, c.runScriptThatReboots)
-	c.runScene(t, "killed", web, []string{"n1", "n2"}, c.rebootKilledAndResumed)
-	c.runScene(t, "nightly", web, []string{"n2", "n3"}, c.rebootNightly)
-	c.runScene(t, "budget", web, []string{"n2", "n3"}, c.deferNodeWithABlockingBudget)
-	c.runScene(t, "sandbox", web, nil, c.stopAtAWrongSandboxImage)
+	c.runNcnctl(t, "nodes") // the audit log needs a request, whichever scenarios are selected
+	c.runScenario(t, "rolling", web, []string{"n1", "n2", "n3"}, c.rebootAllWithAwkwardPods)
+	c.runScenario(t, "script", web, []string{"n1", "n2"}, c.runScriptThatReboots)
+	c.runScenario(t, "killed", web, []string{"n1", "n2"}, c.rebootKilledAndResumed)
+	c.runScenario(t, "nightly", web, []string{"n2", "n3"}, c.rebootNightly)
+	c.runScenario(t, "budget", web, []string{"n2", "n3"}, c.deferNodeWithABlockingBudget)
+	c.runScenario(t, "sandbox", web, nil, c.stopAtAWrongSandboxImage)
 	t.Run("systemd", c.runServiceScripts)
 
-	// These scenes leave the cluster broken.
+	// These scenarios leave the cluster broken.
 	t.Run("crashloop", c.stopAtACrashLoopingDaemonSet)
 	t.Run("the probe notices a power cut", func(t *testing.T) {
 		began := c.waitForPods(t, web)
 		for _, g := range c.guests {
 			c.cutPower(t, g)
 		}
+
 		cut := time.Now()
 		web.askAllPods(c.ctx) // the API has not noticed yet, and still lists them
 		require.Error(t, web.checkCovered(began, cut))
@@ -66,7 +67,8 @@ func (c *cluster) rebootAllWithAwkwardPods(t *testing.T) {
 	operator := kube.PodQuery{Namespace: "operator", Node: "n2"}
 	original := c.listReadyPods(t, operator)
 	c.deployApp(t, "gateway", "deployments", "testdata/fixed-node.yaml", 1)
-	gateway, gatewayUIDs := kube.PodQuery{Namespace: "gateway"}, map[string]bool{}
+	gateway := kube.PodQuery{Namespace: "gateway"}
+	gatewayUIDs := map[string]bool{}
 	c.addFinishedPodWithFinalizer(t)
 
 	p := c.startNcnctl(t, "reboot n1 n2 n3 --confirm n3"+confirm)
@@ -96,7 +98,7 @@ func (c *cluster) rebootAllWithAwkwardPods(t *testing.T) {
 	c.removeApp(t, "gateway")
 }
 
-// addFinishedPodWithFinalizer leaves the pod on n3 for the later scenes too.
+// addFinishedPodWithFinalizer leaves the pod on n3 for the later scenarios too.
 func (c *cluster) addFinishedPodWithFinalizer(t *testing.T) {
 	require.NoError(t, callAPI(t.Context(), http.MethodPost, "/api/v1/namespaces", "metadata: {name: leftover}"))
 	c.createObject(t, "/api/v1/namespaces/leftover/pods", "testdata/orphaned-finalizer.yaml")
@@ -109,6 +111,7 @@ func (c *cluster) rebootKilledAndResumed(t *testing.T) {
 	n1 := c.guests[0]
 	boots := n1.countBoots(t)
 	c.killNcnctlWhen(t, "reboot n1 n2"+confirm, "n1 to boot", func() bool { return n1.countBoots(t) > boots })
+
 	const resume = "continue n2" // a host stands for its open job
 	c.killNcnctlWhen(t, resume, "the drain of n2", func() bool { return c.isCordoned(t, "n2") })
 	c.runNcnctl(t, resume)
@@ -116,12 +119,14 @@ func (c *cluster) rebootKilledAndResumed(t *testing.T) {
 
 // The script calls reboot and returns. ncnctl is killed while the script runs on the second guest.
 func (c *cluster) runScriptThatReboots(t *testing.T) {
-	id := regexp.MustCompile(`(?m)^\d{8}t\d{6}-[0-9a-f]{8}$`).FindString(
-		c.runNcnctl(t, "maintain n1 n2 --action patch --detach"+confirm))
+	out := c.runNcnctl(t, "maintain n1 n2 --action patch --detach"+confirm)
+	id := regexp.MustCompile(`(?m)^\d{8}t\d{6}-[0-9a-f]{8}$`).FindString(out)
+
 	c.killNcnctlWhen(t, "continue "+id, "the script on n2", func() bool {
 		return strings.Contains(readFile(t, c.guests[1].machine.log), "patched by root")
 	})
 	c.runNcnctl(t, "continue "+id)
+
 	require.Contains(t, c.runNcnctl(t, "show "+id), "maintain done (2 done)")
 	logs := c.runNcnctl(t, "logs "+id)
 	for _, g := range c.guests[:2] {

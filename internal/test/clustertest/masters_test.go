@@ -13,7 +13,7 @@ func TestMasters(t *testing.T) {
 	// For some seconds after a boot, the API still shows the static pods as they were before it.
 	c.writeSite(t, "{minReady: 20s}")
 
-	require.True(t, t.Run("rolling", c.rebootAllMasters), "the next scene needs an intact cluster")
+	runOrStop(t, "rolling", c.rebootAllMasters)
 	t.Run("frozen", c.refuseRebootWhileAnEtcdMemberIsFrozen)
 }
 
@@ -42,7 +42,8 @@ func (c *cluster) refuseRebootWhileAnEtcdMemberIsFrozen(t *testing.T) {
 
 	p := c.startNcnctl(t, "reboot n2 --confirm n2")
 	c.waitFor(t, "the drain of n2", func() bool { return p.hasEnded() || c.isCordoned(t, "n2") })
-	isDraining, readyDuringDrain := !p.hasEnded(), c.listReadyNodes(t)
+	isDraining := !p.hasEnded()
+	readyDuringDrain := c.listReadyNodes(t)
 	c.waitForEnd(t, p)
 
 	require.True(t, isDraining, "the preflight checks cannot see the frozen member")

@@ -27,7 +27,7 @@ const (
 // master m1 is an sshd beside the control plane, in a copy of the worker's system, and has no Node.
 type netbootLab struct {
 	*cluster
-	test     *testing.T // owns the worker, which outlives a scene
+	test     *testing.T // owns the worker, which outlives a scenario
 	n1       *guest
 	images   string
 	hardware []string // further arguments of QEMU
@@ -53,11 +53,13 @@ func newNetbootLab(t *testing.T, images string) *netbootLab {
 		data:   disk{file: "data.raw", serial: "DATA-1", wwn: "0x5000c50000000002"},
 		volume: disk{file: "volume.raw", serial: "VOLUME-1", wwn: "0x5000c50000000003"},
 	}
+
 	l.startProcess(t, "dnsmasq", "--no-daemon", "--conf-file=/dev/null", "--port=0", "--interface=br0", "--no-ping",
 		"--leasefile-ro", "--dhcp-range=10.77.0.0,static", "--dhcp-host="+workerMAC+",id:*,"+g.Addr+","+g.Name,
 		"--dhcp-match=set:ipxe,175", "--dhcp-boot=tag:ipxe,"+bootServer+"/boot/ipxe",
 		"--enable-tftp", "--tftp-root=/usr/lib/ipxe", "--dhcp-match=set:uefi,option:client-arch,7",
 		"--dhcp-boot=tag:!ipxe,tag:uefi,snponly.efi")
+
 	l.writeFile(t, "id", readFile(t, images+"/id"))
 	l.writeFile(t, "known_hosts", g.Addr+" "+readFile(t, images+"/old-host-key.pub"))
 	return l
@@ -69,11 +71,14 @@ func startNetbootLab(t *testing.T, images string) *netbootLab {
 	l.makeDataDisk(t, l.data)
 	l.makeDataDisk(t, l.volume)
 	l.powerOn(l.system, l.data, l.volume)
+
 	l.startMaster(t, "m1", hostIP, readFile(t, "testdata/kubeadm.yaml"))
 	l.initCluster(t, l.startEtcd(t))
+
 	l.waitForOldSystem(t, "/data")
 	l.changeWorker(t, l.makeJoinCommand(t))
 	l.waitUntilReady(t, *l.n1)
+
 	labels := map[string]*string{"example.com/rack": new("r7"), "node-role.kubernetes.io/worker": new("")}
 	_, err := l.kube.PatchNode(t.Context(), l.n1.Name, kube.NodePatch{Labels: labels})
 	require.NoError(t, err)
@@ -112,7 +117,8 @@ func (l *netbootLab) makeDataDisk(t *testing.T, d disk) {
 	l.runProgram(t, "", "mke2fs", "-Ft", "ext4", "-E", "offset=1048576,nodiscard", "-d", "data", d.file, "2047M")
 }
 
-// startMaster makes kubeadm's certificates in the directory name, and starts an sshd there.
+// startMaster unpacks a system into the directory name, starts its sshd, and creates kubeadm's
+// certificates there.
 func (l *netbootLab) startMaster(t *testing.T, name, addr, kubeadmConfig string) {
 	private, public := newSSHKey(t)
 	l.writeFile(t, "known_hosts", readFile(t, l.filePath("known_hosts"))+addr+" "+public+"\n")
@@ -122,6 +128,7 @@ func (l *netbootLab) startMaster(t *testing.T, name, addr, kubeadmConfig string)
 	l.writeFile(t, name+"/etc/machine-id", fmt.Sprintf("%032x\n", name))
 	l.writeFile(t, name+"/run/sshd/.keep", "")
 	l.writeFile(t, name+"/kubeadm.yaml", kubeadmConfig)
+
 	l.startProcess(t, "unshare", "--uts", "--root="+name, "--mount-proc", "sh", "-c",
 		"hostname "+name+" && exec /usr/sbin/sshd -De -o ListenAddress="+addr)
 	l.runPhase(t, name, "certs all")
@@ -145,13 +152,14 @@ func (l *netbootLab) initCluster(t *testing.T, apiFlags []string) {
 		"--controllers=*,bootstrapsigner,tokencleaner", "--root-ca-file=" + pki + "ca.crt",
 		"--cluster-signing-cert-file=" + pki + "ca.crt", "--cluster-signing-key-file=" + pki + "ca.key",
 	})
+
 	l.applyManifests(t)
 	l.runPhase(t, "m1", "upload-config all")
 	l.runPhase(t, "m1", "bootstrap-token")
 }
 
 // powerOn starts the worker with a new console. Linux usually names the disks in the given order,
-// but probes them side by side, so ask the worker for a name.
+// but probes them in parallel, so a test must look up the names on the worker.
 func (l *netbootLab) powerOn(disks ...disk) {
 	nic := "bootindex=1"
 	if l.isUEFI { // with any bootindex, OVMF would rewrite BootOrder at each boot
@@ -164,6 +172,7 @@ func (l *netbootLab) powerOn(disks ...disk) {
 		"-device", "virtio-net-pci,netdev=net," + nic + ",mac=" + workerMAC,
 		"-device", "virtio-rng-pci", "-device", "virtio-scsi-pci",
 	}
+
 	for port, d := range disks {
 		device := fmt.Sprintf("scsi-hd,drive=disk%d,scsi-id=%[1]d,serial=%s,wwn=%s", port, d.serial, d.wwn)
 		if d.isNVMe {
@@ -175,10 +184,12 @@ func (l *netbootLab) powerOn(disks ...disk) {
 		drive := fmt.Sprintf("if=none,id=disk%d,format=raw,cache=unsafe,file=%s", port, d.file)
 		args = append(args, "-drive", drive, "-device", device)
 	}
+
 	l.n1.machine = l.startProcess(l.test, "qemu-system-x86_64", append(args, l.hardware...)...)
 }
 
-// waitForConsole fails if the owner ends first. The owner may be nil.
+// waitForConsole waits for text on the worker's console. It fails if the ncnctl process owner,
+// which may be nil, exits first.
 func (l *netbootLab) waitForConsole(t *testing.T, owner *process, text string) {
 	t.Helper()
 	l.waitFor(t, text, func() bool {
@@ -190,7 +201,7 @@ func (l *netbootLab) waitForConsole(t *testing.T, owner *process, text string) {
 
 func (p *process) signal(t *testing.T, s os.Signal) { require.NoError(t, p.cmd.Process.Signal(s)) }
 
-// changeWorker runs a script once.
+// changeWorker runs a script on the worker, without retrying.
 func (l *netbootLab) changeWorker(t *testing.T, script string) {
 	l.runOnce(t, *l.n1, script, "")
 }

@@ -44,7 +44,8 @@ func (c *cluster) rebootNightly(t *testing.T) {
 	require.Len(t, c.listReadyPods(t, slow), 2, "the job has ended before the pod was back")
 	listReboots := c.trackReboots(t)
 
-	pods, jobs := c.listReadyPods(t, kube.PodQuery{}), c.runNcnctl(t, "jobs -o json")
+	pods := c.listReadyPods(t, kube.PodQuery{})
+	jobs := c.runNcnctl(t, "jobs -o json")
 	c.runNcnctl(t, "unattended reboot -l kubernetes.io/os=linux")
 	require.Equal(t, pods, c.listReadyPods(t, kube.PodQuery{}))
 	require.Equal(t, jobs, c.runNcnctl(t, "jobs -o json"))
@@ -58,9 +59,11 @@ func (c *cluster) rebootNightly(t *testing.T) {
 func (c *cluster) deferCordonedGuest(t *testing.T, command string, g guest) {
 	c.markRebootRequired(t, g)
 	require.NoError(t, kube.Cordon(t.Context(), c.kube, g.Name, kube.WithOwner("ops")))
+
 	p := c.startNcnctl(t, command)
 	require.Contains(t, c.waitForEnd(t, p), "still waiting: "+g.Name)
 	require.Equal(t, exitDeferred, p.cmd.ProcessState.ExitCode())
+
 	require.NoError(t, kube.Uncordon(t.Context(), c.kube, g.Name, kube.WithOwner("ops")))
 }
 
@@ -107,7 +110,7 @@ func isServing(p kube.Pod) bool {
 	return isReady && p.Deleting.IsZero()
 }
 
-// listReadyPods returns UIDs.
+// listReadyPods returns the UIDs of the pods that are ready and not terminating.
 func (c *cluster) listReadyPods(t *testing.T, q kube.PodQuery) (uids []string) {
 	for _, p := range c.listPods(t, q) {
 		if isServing(p) {
@@ -128,6 +131,7 @@ func (c *cluster) watchForAReadyPod(t *testing.T, q kube.PodQuery) (end func() e
 			serving[p.UID] = true
 		}
 	}
+
 	ctx, cancel := context.WithCancel(t.Context())
 	result := make(chan error, 1)
 	go func() {
@@ -150,6 +154,7 @@ func (c *cluster) watchForAReadyPod(t *testing.T, q kube.PodQuery) (end func() e
 		}
 		result <- err
 	}()
+
 	return func() error {
 		cancel()
 		return <-result

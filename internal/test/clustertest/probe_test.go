@@ -18,10 +18,9 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// probe asks the pods themselves whether they run; the API gives only their addresses. Each
-// container responds with a random ID from its start. Two equal responses prove that the container
-// ran all the time between them, so no gap can hide between two requests, and a slow response is no
-// gap.
+// probe monitors the pods directly, and uses the API only for their addresses. Each container
+// responds with a random ID that it chose at startup. Two equal responses show that it ran the
+// whole time between them, so the probe misses no short gap and tolerates slow responses.
 type probe struct {
 	api    kube.Objects
 	client *http.Client
@@ -40,6 +39,7 @@ func startProbe(t *testing.T, api kube.Objects) *probe {
 		client: &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: 20 * time.Second},
 		spans:  map[string]span{},
 	}
+
 	var wg sync.WaitGroup
 	t.Cleanup(wg.Wait)
 	wg.Go(func() {
@@ -53,6 +53,7 @@ func startProbe(t *testing.T, api kube.Objects) *probe {
 // askAllPods asks each pod once, and returns the number of responses.
 func (p *probe) askAllPods(ctx context.Context) int {
 	pods, _ := p.api.Objects(ctx, kube.ObjectQuery{Version: "v1", Resource: "pods", Namespace: "default"})
+
 	var responses atomic.Int32
 	var wg sync.WaitGroup
 	for _, object := range pods {
@@ -66,6 +67,7 @@ func (p *probe) askAllPods(ctx context.Context) int {
 			}
 		})
 	}
+
 	wg.Wait()
 	return int(responses.Load())
 }
@@ -78,6 +80,7 @@ func (p *probe) askPod(ctx context.Context, ip string) bool {
 	if err != nil || id == "" {
 		return false
 	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	s, seen := p.spans[id]
@@ -118,6 +121,7 @@ func fetchBody(client *http.Client, req *http.Request) (string, error) {
 		return "", err
 	}
 	defer resp.Body.Close()
+
 	body, err := io.ReadAll(resp.Body)
 	if resp.StatusCode >= http.StatusMultipleChoices {
 		err = fmt.Errorf("%s: %s: %s", req.URL, resp.Status, body)
@@ -128,6 +132,7 @@ func fetchBody(client *http.Client, req *http.Request) (string, error) {
 func TestProbeFindsAGapOfAMillisecond(t *testing.T) {
 	at := time.UnixMilli
 	p := &probe{spans: map[string]span{"a": {at(0), at(20)}, "b": {at(10), at(30)}, "c": {at(31), at(50)}}}
+
 	require.Equal(t, at(30), p.coveredUntil(at(5)))
 	require.Equal(t, at(50), p.coveredUntil(at(31)))
 }

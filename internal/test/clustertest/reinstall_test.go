@@ -31,38 +31,38 @@ const (
 	doneIsLost = "Failed to connect to " + hostIP
 )
 
-// Each scene begins and ends with the worker in service, so each can run alone.
+// Each scenario begins and ends with the worker in service, so each can run alone.
 func TestReinstall(t *testing.T) {
 	l := startNetbootLab(t, *images)
 	site := readFile(t, "testdata/reinstall-site.yaml")
 	require.LessOrEqual(t, strings.Count(site, "\n"), 25)
 	l.setUpSite(t, site)
 
-	scene := func(name string, play func(t *testing.T)) {
-		require.True(t, t.Run(name, play), "later scenes need an intact cluster")
-	}
-	scene("rebuild", l.rebuildInOneCommand)
-	scene("missing disk", l.refuseMissingDisk)
-	scene("swapped killed replayed", l.rebuildSwappedKilledAndReplayed)
-	scene("hang", l.rebuildAfterHang)
-	scene("boot disk", l.rebuildWithSeparateBootDisk) // uses up the data disk
+	runOrStop(t, "rebuild", l.rebuildInOneCommand)
+	runOrStop(t, "missing disk", l.refuseMissingDisk)
+	runOrStop(t, "swapped killed replayed", l.rebuildSwappedKilledAndReplayed)
+	runOrStop(t, "hang", l.rebuildAfterHang)
+	runOrStop(t, "boot disk", l.rebuildWithSeparateBootDisk) // uses up the data disk
 }
 
-// setUpSite does what the guide asks of a site.
+// setUpSite writes the site file, and follows the setup steps of docs/guides/reinstall.md.
 func (l *netbootLab) setUpSite(t *testing.T, site string) {
 	l.writeFile(t, "site.yaml", site)
 	l.runNcnctl(t, "bootsrv init --installer fai boot")
 	for _, file := range []string{"linux", "initrd", "squashfs", "base.tar.zst"} {
 		l.runProgram(t, "", "cp", l.images+"/"+file, "boot/kickstarts/debian-12."+file)
 	}
+
 	const script = "boot/kickstarts/debian.ipxe.tmpl"
 	before, after, found := strings.Cut(readFile(t, l.filePath(script)), "\nset extra")
 	require.True(t, found)
 	l.writeFile(t, script, before+"\nset extra "+readKernelParameters(t)+after)
+
 	l.runNcnctl(t, "init-store")
 }
 
-// The scene holds a check for the return, and reads every version of the new Node up to there.
+// A custom check delays the worker's return to service. Until it passes, every version of the new
+// Node must be cordoned.
 func (l *netbootLab) rebuildInOneCommand(t *testing.T) {
 	old := l.prepareWorker(t)
 	staticPod := l.startStaticPod(t)
@@ -71,6 +71,7 @@ func (l *netbootLab) rebuildInOneCommand(t *testing.T) {
 		l.filePath("asked"), l.filePath("passes"))
 	l.writeFile(t, "held.yaml", site+check)
 	versionsUpTo := l.watchNode(t)
+
 	p := l.startNcnctl(t, rebuild+" --site held.yaml")
 	l.waitForRestart(t, p)
 	require.True(t, l.readNode(t).Unschedulable)
@@ -86,6 +87,7 @@ func (l *netbootLab) rebuildInOneCommand(t *testing.T) {
 	node := l.readNode(t)
 	isReady, why := node.Ready()
 	require.True(t, isReady, why)
+
 	isOld := func(n corev1.Node) bool { return string(n.UID) == old.node.UID }
 	versions := slices.DeleteFunc(versionsUpTo(node.Version), isOld)
 	require.NotEmpty(t, versions)
@@ -101,13 +103,14 @@ func (l *netbootLab) rebuildInOneCommand(t *testing.T) {
 
 	l.writeFile(t, "passes", "")
 	l.waitForSuccess(t, p)
+
 	l.requireReinstalled(t, old)
 	require.Equal(t, 2, l.n1.countBoots(t)-old.boots, "boots: the installer, and the new system")
 	l.changeWorker(t, "grep rows /var/lib/postgresql/15/table && test ! -e /srv/scratch")
 	pod := l.listReadyPods(t, staticPodQuery)
 	require.Len(t, pod, 1)
 	require.NotEqual(t, staticPod, pod)
-	l.runNcnctl(t, "rebuild n1 --dry-run") // a freshly installed node asks nothing
+	l.runNcnctl(t, "rebuild n1 --dry-run") // a freshly installed node needs no consent
 }
 
 var staticPodQuery = kube.PodQuery{Node: "n1", Namespace: "kube-public"}
@@ -129,7 +132,9 @@ func (l *netbootLab) startStaticPod(t *testing.T) (uids []string) {
 func (l *netbootLab) requireRefusalOfUnsavedFiles(t *testing.T, old workerState) (site string) {
 	l.changeWorker(t, `set -e; mkdir -p /srv/scratch /var/lib/postgresql/15
 		echo rows | tee /srv/scratch/table /var/lib/postgresql/15/table`)
+
 	refusal := l.waitForFailure(t, l.startNcnctl(t, rebuild))
+
 	require.Contains(t, refusal, "data:/srv/scratch")
 	require.Contains(t, refusal, "data:/var/lib/postgresql")
 	require.Equal(t, old.pod, l.waitForPod(t))
@@ -146,6 +151,7 @@ func (l *netbootLab) watchNode(t *testing.T) func(last string) []corev1.Node {
 		BearerToken: "admin", TLSClientConfig: rest.TLSClientConfig{Insecure: true},
 	})
 	require.NoError(t, err)
+
 	const path = "/api/v1/nodes?watch=1&resourceVersion=0&timeoutSeconds=7200&fieldSelector=metadata.name%3Dn1"
 	req, err := http.NewRequestWithContext(l.ctx, http.MethodGet, apiServer+path, nil)
 	require.NoError(t, err)
@@ -153,6 +159,7 @@ func (l *netbootLab) watchNode(t *testing.T) func(last string) []corev1.Node {
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = resp.Body.Close() })
 	require.Equal(t, http.StatusOK, resp.StatusCode)
+
 	events := json.NewDecoder(resp.Body)
 	return func(last string) (versions []corev1.Node) {
 		for {
@@ -172,10 +179,12 @@ func (l *netbootLab) refuseMissingDisk(t *testing.T) {
 	p := l.startNcnctl(t, rebuild)
 	l.waitForRestart(t, p)
 	l.n1.machine.kill()
+
 	clone := l.system
 	clone.serial, clone.wwn = "CLONE-1", "0x5000c50000000004"
 	written := l.lastWrite(t, clone)
 	l.powerOn(clone, l.data, l.volume)
+
 	l.waitForConsole(t, p, faiStarts)
 	l.waitForConsole(t, p, restarting)
 	l.n1.machine.signal(t, syscall.SIGSTOP)
@@ -197,12 +206,14 @@ func (l *netbootLab) refuseMissingDisk(t *testing.T) {
 	l.requireInService(t)
 }
 
-// Three mishaps share one installation, because each installation takes minutes.
+// Three faults share one installation, which takes minutes: swapped disk names, a killed ncnctl,
+// and replayed installer requests.
 func (l *netbootLab) rebuildSwappedKilledAndReplayed(t *testing.T) {
 	old := l.prepareWorker(t)
 	root := l.runOn(t, *l.n1, "findmnt -no SOURCE /")
 	port := slices.Index([]string{"/dev/sda1", "/dev/sdb1", "/dev/sdc1"}, root)
 	require.NotEqual(t, -1, port, "the root is on %s", root)
+
 	wire := startEavesdropper(t)
 	p := l.startNcnctl(t, rebuild)
 	l.waitForRestart(t, p)
@@ -222,6 +233,7 @@ func (l *netbootLab) rebuildSwappedKilledAndReplayed(t *testing.T) {
 		requireSpentTicketIsUseless(t, begin)
 		requireFinishedOrderIsClosed(t, begin, done)
 	})
+
 	l.waitForSuccess(t, p)
 	l.requireReinstalled(t, old)
 	require.Equal(t, 2, l.n1.countBoots(t), "boots: the installer, and the new system")
@@ -229,11 +241,12 @@ func (l *netbootLab) rebuildSwappedKilledAndReplayed(t *testing.T) {
 }
 
 // The worker freezes with an erased disk. The second rebuild knows its disks from the first. Only
-// this scene has a BMC.
+// this scenario has a BMC.
 func (l *netbootLab) rebuildAfterHang(t *testing.T) {
 	old := l.prepareWorker(t)
 	bmc, site := l.addBMC(t)
 	l.writeFile(t, "bmc.yaml", site)
+
 	p := l.startNcnctl(t, rebuild+" --site bmc.yaml")
 	l.waitFor(t, "the power-on", func() bool { return p.hasEnded() || bmc.countNetworkBoots() == 1 })
 	l.waitForConsole(t, p, faiUnpacks)
@@ -258,6 +271,7 @@ func (l *netbootLab) rebuildWithSeparateBootDisk(t *testing.T) {
 	l.changeWorker(t, `set -e; d=/dev/disk/by-id/wwn-`+l.data.wwn+`
 		mount $d-part1 /mnt; cp -a /boot/. /mnt; umount /mnt; echo $d-part1 /boot ext4 >>/etc/fstab; mount /boot
 		grub-install $d; update-grub; touch /var/old; sync`)
+
 	l.n1.machine.kill()
 	l.runProgram(t, "", "truncate", "--reference", l.system.file, l.data.file)
 	l.system.isBootable, l.data.isBootable = false, true
@@ -267,6 +281,7 @@ func (l *netbootLab) rebuildWithSeparateBootDisk(t *testing.T) {
 	l.waitForKubelet(t)
 
 	l.runNcnctl(t, rebuild)
+
 	l.connect(t)
 	l.requireInService(t)
 	l.changeWorker(t, "test ! -e /var/old")
@@ -283,7 +298,7 @@ func (l *netbootLab) waitForKubelet(t *testing.T) {
 	})
 }
 
-// workerState is what a scene knows of the worker before ncnctl runs.
+// workerState is the state of the worker before ncnctl runs.
 type workerState struct {
 	node                             kube.Node
 	pod, hostKey, stamp, files, data string
@@ -293,10 +308,11 @@ type workerState struct {
 // describeFiles prints what a restore must bring back.
 const describeFiles = `cd /etc/site && stat -c '%N %a %u:%g' . * && cat secret`
 
-// prepareWorker waits for the pod, and writes files that must return and one that must not.
+// prepareWorker waits for the pod, and writes files to be restored and one to be erased.
 func (l *netbootLab) prepareWorker(t *testing.T) workerState {
 	l.changeWorker(t, `set -e; touch /var/old; install -d -m 750 /etc/site; cd /etc/site; ln -sf secret link
 		cat /proc/sys/kernel/random/uuid >secret; chown 7:8 secret; chmod 640 secret`)
+
 	return workerState{
 		pod: l.waitForPod(t), node: l.readNode(t), hostKey: l.readHostKey(t), boots: l.n1.countBoots(t),
 		stamp: l.runOn(t, *l.n1, "cat "+ncn.StampFile+" || true"), files: l.runOn(t, *l.n1, describeFiles),
@@ -313,19 +329,22 @@ func (l *netbootLab) requireReinstalled(t *testing.T, old workerState) {
 	require.NotEqual(t, old.hostKey, l.readHostKey(t))
 	require.NotContains(t, readFile(t, l.filePath("known_hosts")), old.hostKey)
 	l.requireInService(t)
+
 	l.changeWorker(t, "test ! -e /var/old")
 	require.Equal(t, old.files, l.runOn(t, *l.n1, describeFiles+" || true"))
 	stamp := l.runOn(t, *l.n1, "cat "+ncn.StampFile+" || true")
 	require.NotEqual(t, old.stamp, stamp)
 	require.Regexp(t, `^\S+\ndebian\n12$`, stamp)
+
 	require.Equal(t, l.system.wwn, l.runOn(t, *l.n1, `lsblk -dno WWN "$(findmnt -no SOURCE /)"`))
 	require.Equal(t, old.data, l.fingerprintDisk(t, l.data))
 	l.changeWorker(t, "umount /data && mount /data && grep "+l.volume.serial+" /data/precious") // as at the next boot
+
 	require.NotEqual(t, old.pod, l.waitForPod(t))
 	require.Empty(t, l.readNode(t).Taints)
 }
 
-// waitForRestart returns between the old system and the installer.
+// waitForRestart waits until the old system has shut down.
 func (l *netbootLab) waitForRestart(t *testing.T, owner *process) {
 	count := func() int { return strings.Count(readFile(t, l.n1.machine.log), restarting) }
 	before := count()
@@ -354,7 +373,7 @@ func (l *netbootLab) readHostKey(t *testing.T) string {
 	return l.runOn(t, *l.n1, "cut -d' ' -f2 /etc/ssh/ssh_host_ed25519_key.pub")
 }
 
-// fingerprintDisk also changes if a write leaves the bytes as they were.
+// fingerprintDisk returns a value that changes with every write, even one of identical bytes.
 func (l *netbootLab) fingerprintDisk(t *testing.T, d disk) string {
 	return l.runProgram(t, "", "cksum", d.file) + fmt.Sprint(l.lastWrite(t, d))
 }

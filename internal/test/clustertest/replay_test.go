@@ -30,6 +30,7 @@ func startEavesdropper(t *testing.T) *eavesdropper {
 	require.NoError(t, syscall.SetsockoptInt(fd, syscall.SOL_SOCKET, syscall.SO_RCVBUFFORCE, 256<<20))
 	socket := os.NewFile(uintptr(fd), "packets")
 	t.Cleanup(func() { socket.Close() })
+
 	e := &eavesdropper{}
 	body := regexp.MustCompile(`(?s)ticket \S+\nsecret .*`)
 	go func() {
@@ -70,14 +71,16 @@ func (l *netbootLab) whileImpersonating(t *testing.T, attack func()) {
 	attack()
 }
 
-// requireSpentTicketIsUseless plays somebody who has read the ticket on the console.
+// requireSpentTicketIsUseless acts as an attacker who has read the ticket on the console.
 func requireSpentTicketIsUseless(t *testing.T, begin string) {
 	t.Run("the ticket alone", func(t *testing.T) {
 		status, script := askAsWorker(t, http.MethodGet, "ipxe", "")
 		require.Equal(t, http.StatusOK, status)
 		require.Equal(t, "#!ipxe\nexit 1\n", script)
+
 		begin = replaceLines(begin, "secret", strings.Repeat("5", 64))
 		requireRefusal(t, "begin", begin)
+
 		login := strings.Join(strings.SplitAfter(begin, "\n")[:2], "")
 		_, key := newSSHKey(t)
 		requireRefusal(t, "done", login+"hostkey "+key+"\n")
@@ -85,7 +88,7 @@ func requireSpentTicketIsUseless(t *testing.T, begin string) {
 	})
 }
 
-// requireFinishedOrderIsClosed plays somebody who has recorded the requests, with their secret.
+// requireFinishedOrderIsClosed acts as an attacker who has recorded the requests and their secret.
 func requireFinishedOrderIsClosed(t *testing.T, begin, done string) {
 	t.Run("recorded requests", func(t *testing.T) {
 		requireRefusal(t, "begin", begin)
@@ -108,11 +111,13 @@ func askAsWorker(t *testing.T, method, endpoint, body string) (status int, respo
 	client := http.Client{
 		Transport: &http.Transport{DialContext: dialer.DialContext, DisableKeepAlives: true}, Timeout: time.Minute,
 	}
+
 	req, err := http.NewRequestWithContext(t.Context(), method, bootServer+"/boot/"+endpoint, strings.NewReader(body))
 	require.NoError(t, err)
 	resp, err := client.Do(req)
 	require.NoError(t, err)
 	defer resp.Body.Close()
+
 	text, err := io.ReadAll(resp.Body)
 	require.NoError(t, err)
 	return resp.StatusCode, string(text)

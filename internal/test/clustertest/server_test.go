@@ -20,6 +20,7 @@ func TestServerWorker(t *testing.T) {
 	l.powerOnWithUEFI(t)
 	l.startMaster(t, "m1", hostIP, readFile(t, "testdata/kubeadm.yaml"))
 	l.initCluster(t, l.startEtcd(t))
+
 	l.waitForOldSystem(t, "/srv")
 	l.changeWorker(t, `set -e; mkdir -p /boot/efi; mount /dev/nvme0n1p1 /boot/efi
 		efibootmgr --create --disk /dev/nvme0n1 --label old --loader /EFI/BOOT/BOOTX64.EFI
@@ -27,11 +28,13 @@ func TestServerWorker(t *testing.T) {
 		efibootmgr --bootorder "$(number PXEv4),$(number ' old'),$(number Shell)"
 		`+l.makeJoinCommand(t))
 	l.waitUntilReady(t, *l.n1)
+
 	l.createObject(t, "/api/v1/persistentvolumes", "testdata/local-volume.yaml")
 	l.createObject(t, "/apis/apps/v1/namespaces/default/statefulsets", "testdata/database.yaml")
 	site := readFile(t, "testdata/reinstall-site.yaml")
 	l.setUpSite(t, site)
-	oldPod, old := l.waitForPod(t), l.markOldSystem(t)
+	oldPod := l.waitForPod(t)
+	old := l.markOldSystem(t)
 
 	refusal := l.requireRefused(t)
 	require.Contains(t, refusal, "volume:pvc-1")
@@ -40,10 +43,12 @@ func TestServerWorker(t *testing.T) {
 
 	l.writeFile(t, "site.yaml", strings.Replace(site, "/etc/site", "/opt/volumes", 1))
 	l.runNcnctl(t, rebuild)
+
 	l.requireNewMirroredSystem(t, old)
 	pod := l.waitForPod(t)
 	rows := l.runOn(t, *l.n1, "cd /opt/volumes/pvc-1; until grep -q "+pod+" log; do sleep 1; done; cat log")
 	require.Equal(t, "start "+oldPod+"\nstop\nstart "+pod, rows)
+
 	order := l.runOn(t, *l.n1, `all=$(efibootmgr)
 		for n in $(echo "$all" | sed -n 's/,/ /g; s/^BootOrder://p'); do echo "$all" | grep "^Boot$n"; done`)
 	require.Regexp(t, `^.*PXEv4.*\n.*debian.*\n.*debian.*\n.*Shell`, order)
@@ -59,6 +64,7 @@ func TestServerMaster(t *testing.T) {
 	l.hardware = []string{"-m", "3072", "-smp", "2"} // as kubeadm requires
 	l.powerOnServer(t, "dos")
 	members := l.startTwoMasters(t)
+
 	l.waitForOldSystem(t, "/srv")
 	words := strings.Fields(l.runPhase(t, "m1", "upload-certs --upload-certs"))
 	token := l.runProgram(t, "", "chroot", "m1", "kubeadm", "token", "create")
@@ -66,21 +72,27 @@ func TestServerMaster(t *testing.T) {
 	const staticPods = 5 // four of kubeadm, and one of the site
 	listPods := func() []string { return l.listReadyPods(t, kube.PodQuery{Node: "n1"}) }
 	l.waitFor(t, "the static pods", func() bool { return len(listPods()) == staticPods })
+
 	l.setUpSite(t, readFile(t, "testdata/master-site.yaml"))
 	const describe = `set /etc/site-audit/policy.yaml /etc/kubernetes/manifests/vip.yaml
 		stat -c '%n %a %u:%g' "$@"; cat "$@" || true`
-	files, oldPods, oldMembers, old := l.runOn(t, *l.n1, describe), listPods(), members(), l.markOldSystem(t)
+	files := l.runOn(t, *l.n1, describe)
+	oldPods := listPods()
+	oldMembers := members()
+	old := l.markOldSystem(t)
 
 	require.Contains(t, l.requireRefused(t), "restart=", "the master has no BMC")
 	require.Equal(t, oldMembers, members())
 
 	versionsUpTo := l.watchNode(t)
 	l.runNcnctl(t, rebuild+" --accept restart=lab")
+
 	pods := listPods()
 	require.Len(t, pods, staticPods)
 	for _, pod := range pods {
 		require.NotContains(t, oldPods, pod)
 	}
+
 	l.requireNewMirroredSystem(t, old)
 	require.Equal(t, files, l.runOn(t, *l.n1, describe))
 	l.changeWorker(t, "grep -q /livez /var/log/audit/api.log")
@@ -122,7 +134,7 @@ func (l *serverLab) requireNewMirroredSystem(t *testing.T, old kube.Node) {
 	require.Equal(t, "raid1 2 0", l.runOn(t, *l.n1, describeRoot))
 }
 
-// requireBootsFromEachDisk splits the mirror, and so ends a scene.
+// requireBootsFromEachDisk splits the mirror, and so ends a scenario.
 func (l *serverLab) requireBootsFromEachDisk(t *testing.T) {
 	l.changeWorker(t, "systemctl disable kubelet containerd; mdadm --wait /dev/md/*; sync")
 	for _, d := range l.mirror {

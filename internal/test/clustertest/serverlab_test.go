@@ -29,7 +29,7 @@ func newServerLab(t *testing.T) *serverLab {
 	}}
 }
 
-// powerOnServer makes the disks with a type of partition table, and starts n1.
+// powerOnServer creates the disks with a "gpt" or "dos" partition table, and starts n1.
 func (l *serverLab) powerOnServer(t *testing.T, label string) {
 	table := "2048,64M,U\n133120,,R\n"
 	if label == "dos" {
@@ -39,6 +39,7 @@ func (l *serverLab) powerOnServer(t *testing.T, label string) {
 		l.runProgram(t, "", "cp", "--sparse=always", l.images+"/old-disk", d.file)
 		l.runProgram(t, table, "sfdisk", "--label", label, "--wipe=never", "--wipe-partitions=never", d.file)
 	}
+
 	l.makeDataDisk(t, l.volume)
 	l.powerOn(l.mirror[0], l.mirror[1], l.volume)
 }
@@ -59,6 +60,7 @@ var hostMasters = []struct{ name, addr string }{{"m1", hostIP}, {"m2", "10.77.0.
 // are only objects. The result lists the members, as etcdctl does.
 func (l *serverLab) startTwoMasters(t *testing.T) (listMembers func() string) {
 	runIP(t, "address add 10.77.0.2/24 dev br0\nroute add default dev br0") // kubeadm needs that route
+
 	const kind = "kind: ClusterConfiguration\n"
 	settings := readFile(t, "testdata/master-cluster.yaml")
 	for _, m := range hostMasters {
@@ -71,8 +73,14 @@ func (l *serverLab) startTwoMasters(t *testing.T) (listMembers func() string) {
 		l.startMaster(t, m.name, m.addr, edit.Replace(readFile(t, "testdata/kubeadm.yaml")))
 		l.startEtcdMember(t, m.name, m.addr)
 	}
-	const pki, endpoint = "m1" + pkiDir, "https://" + hostIP + ":2379"
-	const ca, cert, key = pki + "etcd/ca.crt", pki + "apiserver-etcd-client.crt", pki + "apiserver-etcd-client.key"
+
+	const (
+		endpoint = "https://" + hostIP + ":2379"
+		pki      = "m1" + pkiDir
+		ca       = pki + "etcd/ca.crt"
+		cert     = pki + "apiserver-etcd-client.crt"
+		key      = pki + "apiserver-etcd-client.key"
+	)
 	l.initCluster(t, []string{
 		"--etcd-servers=" + endpoint, "--etcd-cafile=" + ca, "--etcd-certfile=" + cert, "--etcd-keyfile=" + key,
 		"--requestheader-client-ca-file=" + pki + "front-proxy-ca.crt",
@@ -80,12 +88,14 @@ func (l *serverLab) startTwoMasters(t *testing.T) (listMembers func() string) {
 	l.writeFile(t, "credentials", fmt.Sprintf(
 		`{"etcd-client": {"username": %q, "password": %q}, "etcd-ca": {"username": "ca", "password": %q}}`,
 		readFile(t, l.filePath(cert)), readFile(t, l.filePath(key)), readFile(t, l.filePath(ca))))
+
 	for _, name := range []string{"kube-controller-manager", "kube-scheduler"} { // those of n1 stand by
 		require.NoError(t, renewLease(t.Context(), "kube-system", name, 24*time.Hour))
 	}
 	for _, m := range hostMasters {
-		playKubelet(t, m.name, m.addr)
+		simulateKubelet(t, m.name, m.addr)
 	}
+
 	return func() string {
 		return l.runProgram(t, "", l.images+"/bin/etcdctl", "member", "list", "--endpoints="+endpoint,
 			"--cacert="+ca, "--cert="+cert, "--key="+key, "--dial-timeout=1m", "--command-timeout=1m")
@@ -93,7 +103,9 @@ func (l *serverLab) startTwoMasters(t *testing.T) (listMembers func() string) {
 }
 
 func (l *serverLab) startEtcdMember(t *testing.T, name, addr string) {
-	pki, client, peer := name+pkiDir+"etcd/", "https://"+addr+":2379", "https://"+addr+":2380"
+	pki := name + pkiDir + "etcd/"
+	client := "https://" + addr + ":2379"
+	peer := "https://" + addr + ":2380"
 	args := []string{
 		"--unsafe-no-fsync", "--name=" + name, "--heartbeat-interval=500", "--election-timeout=5000",
 		"--initial-cluster=m1=https://10.77.0.1:2380,m2=https://10.77.0.2:2380",
@@ -119,9 +131,10 @@ const (
   status: {phase: Running, conditions: [{type: Ready, status: "True"}]}}`
 )
 
-// playKubelet keeps a master's Node and static pods ready until the test ends.
-func playKubelet(t *testing.T, name, addr string) {
-	ctx, boot := t.Context(), strings.TrimSpace(readFile(t, "/proc/sys/kernel/random/boot_id"))
+// simulateKubelet keeps a master's Node and static pods ready until the test ends.
+func simulateKubelet(t *testing.T, name, addr string) {
+	ctx := t.Context()
+	boot := strings.TrimSpace(readFile(t, "/proc/sys/kernel/random/boot_id"))
 	objects := map[string]string{"/api/v1/nodes/" + name: fmt.Sprintf(masterNode, name, boot)}
 	for _, part := range []string{"etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler"} {
 		objects["/api/v1/namespaces/kube-system/pods/"+part+"-"+name] = fmt.Sprintf(mirrorPod, part, name, addr)
@@ -129,6 +142,7 @@ func playKubelet(t *testing.T, name, addr string) {
 	for path, object := range objects {
 		require.NoError(t, applyObject(ctx, path, object))
 	}
+
 	report := func() error {
 		err := renewLease(ctx, "kube-node-lease", name, 40*time.Second)
 		for path, object := range objects {

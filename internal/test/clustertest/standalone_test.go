@@ -14,24 +14,24 @@ const (
 	onlyHost1 = " host1 --confirm host1"
 )
 
-// TestStandalone follows docs/guides/standalone.md. Clients send requests throughout each scene,
+// TestStandalone follows docs/guides/standalone.md. Clients send requests throughout each scenario,
 // and none may fail.
 func TestStandalone(t *testing.T) {
 	p := startWebPool(t)
 
-	p.runScene(t, "killed", []string{"host1", "host2", "host3"}, p.rebootAllDespiteAKill)
-	p.runScene(t, "broken update", []string{"host1"}, p.stopAtBrokenNginx)
-	p.runScene(t, "last healthy host", nil, p.keepTheLastHealthyHost)
-	p.runScene(t, "all at once", nil, p.keepOneOfTheHostsThatLeaveAtOnce)
-	p.runScene(t, "disabled before", nil, p.leaveDisabledHostsOut)
-	p.runScene(t, "disabled meanwhile", nil, p.leaveOutHostsDisabledDuringTheJob)
-	p.runScene(t, "open connection", []string{"host1"}, p.rejoinIfAConnectionStaysOpen)
-	p.runScene(t, "down in HAProxy", nil, p.waitUntilHAProxySeesTheHost)
-	p.runScene(t, "repeated actions", nil, p.restoreTheWeightAfterRepeats)
-	p.runScene(t, "HAProxy errors", nil, p.reportErrorsOfHAProxy)
-	p.runScene(t, "reload", nil, p.noticeAReload)
-	p.runScene(t, "harmless services", nil, p.acceptHarmlessServices)
-	p.runScene(t, "broken services", nil, p.stopAtBrokenServices)
+	p.runScenario(t, "killed", []string{"host1", "host2", "host3"}, p.rebootAllDespiteAKill)
+	p.runScenario(t, "broken update", []string{"host1"}, p.stopAtBrokenNginx)
+	p.runScenario(t, "last healthy host", nil, p.keepTheLastHealthyHost)
+	p.runScenario(t, "all at once", nil, p.keepOneOfTheHostsThatLeaveAtOnce)
+	p.runScenario(t, "disabled before", nil, p.leaveDisabledHostsOut)
+	p.runScenario(t, "disabled meanwhile", nil, p.leaveOutHostsDisabledDuringTheJob)
+	p.runScenario(t, "open connection", []string{"host1"}, p.rejoinIfAConnectionStaysOpen)
+	p.runScenario(t, "down in HAProxy", nil, p.waitUntilHAProxySeesTheHost)
+	p.runScenario(t, "repeated actions", nil, p.restoreTheWeightAfterRepeats)
+	p.runScenario(t, "HAProxy errors", nil, p.reportErrorsOfHAProxy)
+	p.runScenario(t, "reload", nil, p.noticeAReload)
+	p.runScenario(t, "harmless services", nil, p.acceptHarmlessServices)
+	p.runScenario(t, "broken services", nil, p.stopAtBrokenServices)
 }
 
 func (p webPool) rebootAllDespiteAKill(t *testing.T) {
@@ -87,7 +87,7 @@ func (p webPool) keepTheLastHealthyHost(t *testing.T) {
 	require.Equal(t, []string{"host1"}, p.listServing(t))
 }
 
-// Jobs would rarely hit the same millisecond, so this scene calls the script itself.
+// Jobs would rarely hit the same millisecond, so this scenario calls the script itself.
 func (p webPool) keepOneOfTheHostsThatLeaveAtOnce(t *testing.T) {
 	for range 5 {
 		var scripts sync.WaitGroup
@@ -105,11 +105,12 @@ func (p webPool) keepOneOfTheHostsThatLeaveAtOnce(t *testing.T) {
 }
 
 func (p webPool) leaveDisabledHostsOut(t *testing.T) {
-	for _, test := range []struct{ disable, enable string }{
+	tests := []struct{ disable, enable string }{
 		{"state maint", "state ready"},
 		{"state drain", "state ready"},
 		{"weight 0", "weight 1"},
-	} {
+	}
+	for _, test := range tests {
 		t.Run(test.disable, func(t *testing.T) {
 			p.setServer(t, "host1", test.disable)
 
@@ -246,10 +247,11 @@ func (p webPool) acceptHarmlessServices(t *testing.T) {
 func (p webPool) stopAtBrokenServices(t *testing.T) {
 	p.runAsRoot(t, p.guests[0], defineAdd+"add crashing 'ExecStart=sleep infinity'")
 
-	for _, test := range []struct{ service, settings string }{
+	tests := []struct{ service, settings string }{
 		{"crashing", "ExecStart='timeout 0.5 sleep 9' Restart=always RestartSec=0"},
 		{"new", "ExecStart=false"},
-	} {
+	}
+	for _, test := range tests {
 		t.Run(test.service, func(t *testing.T) {
 			p.writeSite(t, defineAdd+"add "+test.service+" "+test.settings)
 

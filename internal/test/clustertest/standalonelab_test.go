@@ -107,10 +107,10 @@ func (p webPool) waitForOutput(t *testing.T, program *process, text string) {
 	})
 }
 
-// runScene runs a subtest in which exactly the named hosts reboot, once each, and no request fails.
-// All hosts must be in service at the end.
-func (p webPool) runScene(t *testing.T, name string, rebooted []string, play func(*testing.T)) {
-	passed := t.Run(name, func(t *testing.T) {
+// runScenario runs a subtest in which exactly the named hosts reboot, once each, and no request
+// fails. All hosts must be in service at the end.
+func (p webPool) runScenario(t *testing.T, name string, rebooted []string, test func(*testing.T)) {
+	runOrStop(t, name, func(t *testing.T) {
 		p.writeSite(t, "true")
 		for _, g := range p.guests {
 			p.waitForStatus(t, g.Name, "UP")
@@ -118,7 +118,7 @@ func (p webPool) runScene(t *testing.T, name string, rebooted []string, play fun
 		listReboots := p.trackReboots(t)
 		stopClients := startClients(t)
 
-		play(t)
+		test(t)
 
 		sent, failures := stopClients()
 		t.Logf("%d requests were sent, and %d failed", sent, len(failures))
@@ -128,7 +128,6 @@ func (p webPool) runScene(t *testing.T, name string, rebooted []string, play fun
 		require.Equal(t, []string{"host1", "host2", "host3"}, p.listServing(t))
 		require.Empty(t, p.listLocked(t))
 	})
-	require.True(t, passed, "later scenes need an intact pool")
 }
 
 func (p webPool) listLocked(t *testing.T) (hosts []string) {
@@ -210,6 +209,7 @@ func startClients(t *testing.T) (stop func() (sent int, failures []error)) {
 		sent     int
 		failures []error
 	)
+
 	running, cancel := context.WithCancel(t.Context())
 	for _, rate := range []int{0, 0, slowRate, slowRate} {
 		clients.Go(func() {
@@ -224,6 +224,7 @@ func startClients(t *testing.T) (stop func() (sent int, failures []error)) {
 			}
 		})
 	}
+
 	return func() (int, []error) {
 		cancel()
 		clients.Wait()

@@ -14,13 +14,13 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/sshrun"
 )
 
-// The other tests of the scripts for host services have a stand-in for systemctl. This scene runs
+// The other tests of the scripts for host services have a stand-in for systemctl. This one runs
 // them under the real systemd, with the units of testdata/units.txtar.
 func (c *cluster) runServiceScripts(t *testing.T) {
-	c.runNcnctl(t, "nodes") // the audit log must have a request, even if this scene runs alone
+	c.runNcnctl(t, "nodes") // the audit log must have a request, even if this scenario runs alone
 	h := c.newSystemdHost(t)
 
-	for _, test := range []struct {
+	tests := []struct {
 		name string
 		run  func(*testing.T)
 	}{
@@ -31,7 +31,8 @@ func (c *cluster) runServiceScripts(t *testing.T) {
 		{"not running", h.leaveUnitsThatDoNotRun},
 		{"start limit", h.startUnitThatFailedWithoutItsFiles},
 		{"directories", h.describeMountPointAndLink},
-	} {
+	}
+	for _, test := range tests {
 		t.Run(test.name, test.run)
 	}
 }
@@ -48,7 +49,7 @@ func (h systemdHost) ignoreStockServices(t *testing.T) {
 }
 
 func (h systemdHost) stopAndStartEachKindOfUnit(t *testing.T) {
-	for _, test := range []struct {
+	tests := []struct {
 		name, declared string
 		user           string // the unit that works in the directory
 		active         string // in the order in which they are started
@@ -64,7 +65,8 @@ func (h systemdHost) stopAndStartEachKindOfUnit(t *testing.T) {
 		{"alias", "alias", "sandboxed.service", "sandboxed"},
 		{"unit that requires it", "sandboxed", "sandboxed.service", "sandboxed client"},
 		{"timer of a unit that wants it", "sandboxed", "sandboxed.service", "sandboxed dump.timer"},
-	} {
+	}
+	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
 			h.startUnits(t, test.active)
 			h.waitFor(t, "the service's process", func() bool { return len(h.listUsers(t, "/srv/db")) > 0 })
@@ -120,9 +122,10 @@ func (h systemdHost) leaveUnitsThatDoNotRun(t *testing.T) {
 	h.shell(t, "systemctl mask --runtime masked; ! systemd-run --wait --unit crashed false")
 	defer h.shell(t, "systemctl reset-failed crashed")
 
-	for name, unit := range map[string]string{
+	tests := map[string]string{
 		"enabled": "sandboxed", "failed": "crashed", "masked": "masked", "missing": "missing",
-	} {
+	}
+	for name, unit := range tests {
 		t.Run(name, func(t *testing.T) {
 			state := h.listStates(t, unit)
 

@@ -1,7 +1,6 @@
 package clustertest
 
 import (
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -17,13 +16,13 @@ import (
 const confirm = " --confirm n1 --confirm n2"
 
 // TestCluster covers what containers cannot show: a kernel that restarts, and cloud-init. All other
-// scenes belong in TestKubelets.
+// scenarios belong in TestKubelets.
 func TestCluster(t *testing.T) {
 	c := startCluster(t)
 	c.writeFile(t, "site.yaml", readFile(t, "testdata/site.yaml"))
 	web := c.deployWebServers(t)
 
-	c.runScene(t, "reboot", web, []string{"n1", "n2"}, func(t *testing.T) { c.runNcnctl(t, "reboot n1 n2"+confirm) })
+	c.runScenario(t, "reboot", web, []string{"n1", "n2"}, func(t *testing.T) { c.runNcnctl(t, "reboot n1 n2"+confirm) })
 }
 
 // deployWebServers creates two pods with a PodDisruptionBudget, and returns their probe.
@@ -33,14 +32,20 @@ func (c *cluster) deployWebServers(t *testing.T) *probe {
 	return startProbe(t, c.kube)
 }
 
-// runScene runs a subtest in which exactly the named guests reboot, once each. A web server must
+// runOrStop runs a subtest, and stops the parent test if it fails.
+func runOrStop(t *testing.T, name string, test func(*testing.T)) {
+	t.Helper()
+	require.True(t, t.Run(name, test), "the remaining subtests need an intact cluster")
+}
+
+// runScenario runs a subtest in which exactly the named guests reboot, once each. A web server must
 // run at every moment, and all guests must be in service at the end.
-func (c *cluster) runScene(t *testing.T, name string, web *probe, rebooted []string, play func(t *testing.T)) {
-	passed := t.Run(name, func(t *testing.T) {
+func (c *cluster) runScenario(t *testing.T, name string, web *probe, rebooted []string, test func(t *testing.T)) {
+	runOrStop(t, name, func(t *testing.T) {
 		began := c.waitForPods(t, web)
 		listReboots := c.trackReboots(t)
 
-		play(t)
+		test(t)
 
 		require.Equal(t, rebooted, listReboots())
 		c.requireInService(t)
@@ -48,7 +53,6 @@ func (c *cluster) runScene(t *testing.T, name string, web *probe, rebooted []str
 		c.waitForPods(t, web)
 		require.NoError(t, web.checkCovered(began, ended))
 	})
-	require.True(t, passed, "later scenes need an intact cluster")
 }
 
 // trackReboots returns a function that lists a guest's name once for each of its boots from now on.
@@ -63,51 +67,6 @@ func (c *cluster) trackReboots(t *testing.T) (list func() []string) {
 		}
 		return names
 	}
-}
-
-// runNcnctl runs a command that must succeed, and returns its output.
-func (c *cluster) runNcnctl(t *testing.T, args string) string {
-	return c.waitForSuccess(t, c.startNcnctl(t, args))
-}
-
-// startNcnctl makes ncnctl log every step. Scenes look for these lines, and each one counts as
-// progress.
-func (c *cluster) startNcnctl(t *testing.T, args string) *process {
-	return c.startProcess(t, *ncnctl, append(strings.Fields(args), "--verbose")...)
-}
-
-func (c *cluster) waitForSuccess(t *testing.T, p *process) string {
-	out := c.waitForEnd(t, p)
-	require.Zero(t, p.cmd.ProcessState.ExitCode(), "exit code")
-	return out
-}
-
-// waitForFailure returns the output of an ncnctl that must fail.
-func (c *cluster) waitForFailure(t *testing.T, p *process) string {
-	out := c.waitForEnd(t, p)
-	require.Positive(t, p.cmd.ProcessState.ExitCode(), "exit code")
-	return out
-}
-
-// waitForEnd logs and returns the output of ncnctl.
-func (c *cluster) waitForEnd(t *testing.T, p *process) string {
-	command := filepath.Base(p.cmd.Path) + " " + strings.Join(p.cmd.Args[1:], " ")
-	c.waitFor(t, command, p.hasEnded)
-	out := readFile(t, p.log)
-	t.Logf("%s\n%s", command, out)
-	return out
-}
-
-func (c *cluster) killNcnctlWhen(t *testing.T, args, what string, holds func() bool) {
-	p := c.startNcnctl(t, args)
-	c.waitFor(t, what, func() bool { return p.hasEnded() || holds() })
-	c.killNcnctl(t, p)
-}
-
-func (c *cluster) killNcnctl(t *testing.T, p *process) {
-	p.kill()
-	c.waitForEnd(t, p)
-	require.False(t, p.cmd.ProcessState.Exited(), "ncnctl ended before the kill")
 }
 
 func (g guest) countBoots(t *testing.T) int {
@@ -126,6 +85,7 @@ func (c *cluster) requireInService(t *testing.T) {
 		require.Equal(t, c.runOn(t, g, "cat /proc/sys/kernel/random/boot_id"), node.BootID)
 		require.False(t, slices.ContainsFunc(node.Taints, isUnverifiedTaint), "%s is tainted", g.Name)
 	}
+
 	table, err := disruption.Read(t.Context(), c.kube)
 	require.NoError(t, err)
 	require.Empty(t, table.Locks)
