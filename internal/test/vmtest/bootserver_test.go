@@ -23,8 +23,8 @@ initrd --name initrd {{.base}}/kickstart/initrd
 boot
 `
 
-// TestBootServer boots a machine without disks from package bootsrv: the script for its firmware,
-// kernel, initrd, and a ZTP script that was rendered for it, and tells its name.
+// TestBootServer boots a diskless machine from package bootsrv, which serves the iPXE script, the
+// kernel, the initrd and a rendered ZTP script. That script reports the node's name.
 func TestBootServer(t *testing.T) {
 	t.Parallel()
 	images := findImages(t)
@@ -37,6 +37,7 @@ func TestBootServer(t *testing.T) {
 	require.NoError(t, os.WriteFile(filepath.Join(files, "boot.ipxe.tmpl"), []byte(bootScript), 0o600))
 	require.NoError(t, os.WriteFile(filepath.Join(files, "up.sh.tmpl"),
 		[]byte("curl --silent --data {{.name}} {{.base}}/up\n"), 0o600))
+
 	nodes, err := bootsrv.NewIndex([]bootsrv.Node{{
 		Name: "n042", Addrs: []netip.Addr{netip.MustParseAddr("127.0.0.1")},
 		Attributes: map[string]string{bootsrv.AttrBootConfig: "ztp:up.sh"},
@@ -48,6 +49,7 @@ func TestBootServer(t *testing.T) {
 	_, port, _ := net.SplitHostPort(listener.Addr().String())
 	url := "http://" + host + ":" + port
 	s := bootsrv.New(bootsrv.Config{Content: bootsrv.NewDir(dir), Nodes: nodes, BaseURL: url})
+
 	ups := make(chan string, 1)
 	mux := http.NewServeMux()
 	mux.Handle("/", s)
@@ -66,8 +68,10 @@ func TestBootServer(t *testing.T) {
 	}
 	t.Cleanup(func() { vm.turnOff(); vm.showConsole(t) })
 	require.NoError(t, vm.makeDisks())
+
 	began := time.Now()
 	require.NoError(t, vm.turnOn(""))
+
 	select {
 	case name := <-ups:
 		require.Equal(t, "n042", name)

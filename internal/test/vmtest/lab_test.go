@@ -33,7 +33,6 @@ import (
 	"github.com/ncnkit/lifecycle/internal/test/stall"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/ncn/sshrun"
-	"github.com/ncnkit/lifecycle/power"
 	"github.com/ncnkit/lifecycle/power/ipmi"
 )
 
@@ -44,34 +43,33 @@ const (
 	brokenVersion = "9.9.9" // of the image whose root file system does not mount
 )
 
-// boot is what the node tells when it is up.
-type boot struct {
+// bootReport is the message that the node sends after each boot.
+type bootReport struct {
 	Boot    string // its ID
 	CmdLine string
 	Key     string `json:"pub_key_ed25519"`
 }
 
-// nodeFixture is what the labs of all scenes of a node share: the images, the machine's disks, and
-// who we are.
+// nodeFixture holds the images, installed disks and SSH key that a node's scenarios share.
 type nodeFixture struct {
 	virtualNode
 	images, dir string
-	us          ssh.Signer
-	installed   boot // of the snapshot "installed"
+	clientKey   ssh.Signer
+	installed   bootReport // of the snapshot "installed"
 }
 
 // lab is a cluster of fakes in which one node is a virtual machine.
 type lab struct {
 	*fakes.Cluster
-	t       *testing.T
-	ctx     context.Context // ends when the machine makes no progress
-	home    *nodeFixture
-	vm      *machine
-	node    lifecycle.Node
-	machine *fakes.Machine
-	exec    *sshrun.Runner
-	site    *ncn.Site
-	ups     chan boot // each end of cloud-init
+	t           *testing.T
+	ctx         context.Context // ends when the machine makes no progress
+	fixture     *nodeFixture
+	vm          *machine
+	node        lifecycle.Node
+	machine     *fakes.Machine
+	exec        *sshrun.Runner
+	site        *ncn.Site
+	bootReports chan bootReport // each end of cloud-init
 
 	mu         sync.Mutex
 	installing bool // the machine has fetched an image since it came up
@@ -82,26 +80,27 @@ type lab struct {
 func newNodeFixture(t *testing.T, n virtualNode) *nodeFixture {
 	t.Helper()
 	seed := sha256.Sum256([]byte("the snapshot has its public half, so that it must stay the same"))
-	us, err := ssh.NewSignerFromKey(ed25519.NewKeyFromSeed(seed[:]))
+	clientKey, err := ssh.NewSignerFromKey(ed25519.NewKeyFromSeed(seed[:]))
 	require.NoError(t, err)
-	h := &nodeFixture{virtualNode: n, images: findImages(t), us: us}
+	f := &nodeFixture{virtualNode: n, images: findImages(t), clientKey: clientKey}
 
-	node := filepath.Join(h.images, n.name)
+	node := filepath.Join(f.images, n.name)
 	if _, err := os.Stat(node); err != nil {
-		made, err := os.MkdirTemp(h.images, n.name+"-*")
+		made, err := os.MkdirTemp(f.images, n.name+"-*")
 		require.NoError(t, err)
 		defer os.RemoveAll(made)
-		h.dir = made
-		h.installNode(t)
+		f.dir = made
+		f.installNode(t)
 		if err := os.Rename(made, node); err != nil {
 			require.DirExists(t, node, err) // another test was faster
 		}
 	}
-	h.dir = node
-	text, err := os.ReadFile(filepath.Join(h.dir, "installed.json"))
+
+	f.dir = node
+	text, err := os.ReadFile(filepath.Join(f.dir, "installed.json"))
 	require.NoError(t, err)
-	require.NoError(t, json.Unmarshal(text, &h.installed))
-	return h
+	require.NoError(t, json.Unmarshal(text, &f.installed))
+	return f
 }
 
 // findImages returns the directory of what the machines boot.
@@ -110,43 +109,47 @@ func findImages(t *testing.T) string {
 	out, err := exec.Command("bash", "images.sh", "--look").Output()
 	require.NoError(t, err)
 	if len(out) == 0 {
-		t.Skip("SKIPPED the virtual node: it has no images; run `make -C internal/test vm-csm-rebuild` as root on Debian")
+		t.Skip("SKIPPED the virtual node: it has no images; " +
+			"run `make -C internal/test vm-csm-rebuild` as root on Debian")
 	}
 	return strings.TrimSpace(string(out))
 }
 
-// installNode makes the snapshot "installed", and tells in installed.json what the node said of
-// itself.
+// installNode creates the snapshot "installed", and saves the boot report in installed.json.
 func (f *nodeFixture) installNode(t *testing.T) {
 	t.Helper()
 	began := time.Now()
-	installing, installed := context.WithCancel(t.Context()) // t lasts until all scenes have ended
+	installing, installed := context.WithCancel(t.Context()) // t lasts until all scenarios have ended
 	defer installed()
 	l := newLab(installing, t, f, fakes.New)
 	l.AllowArmed(f.name)
 	l.setNoWipe("0")
+
 	require.NoError(t, l.vm.makeDisks())
 	require.NoError(t, l.vm.turnOn(""))
 	text, err := json.Marshal(l.waitUp())
 	require.NoError(t, err)
 	require.NoError(t, os.WriteFile(filepath.Join(f.dir, "installed.json"), text, 0o600))
+
 	l.runShell("sync")
 	require.NoError(t, l.vm.saveSnapshot("installed"))
 	l.vm.turnOff()
 	t.Logf("%s was installed in %v", f.name, time.Since(began).Round(time.Second))
 }
 
-// newScene returns a lab in which the node is up, as it was right after its installation.
-func (f *nodeFixture) newScene(t *testing.T) *lab {
+// newScenario returns a lab in which the node is up, as it was right after its installation.
+func (f *nodeFixture) newScenario(t *testing.T) *lab {
 	t.Helper()
 	own := *f
 	own.dir = filepath.Join(t.TempDir(), "node")
 	out, err := exec.Command("cp", "--recursive", "--sparse=always", "--reflink=auto", f.dir, own.dir).CombinedOutput()
 	require.NoError(t, err, "%s", out)
+
 	l := newLab(t.Context(), t, &own, func(layout fakes.Layout) *fakes.Cluster { return fakes.NewCluster(t, layout) })
 	require.NoError(t, l.vm.turnOn("installed"))
 	fakeaccess.MachineOf(l.machine).ReportUp(f.installed.Boot, f.installed.CmdLine, false)
 	require.NoError(t, l.exec.SetHostKeys(t.Context(), l.node, []string{f.installed.Key}))
+
 	l.runShell(fmt.Sprintf("date --set=@%d", time.Now().Unix()))
 	l.waitUntil("every node is ready", func() bool {
 		out, err := l.site.UnavailableNodes(t.Context())
@@ -155,17 +158,17 @@ func (f *nodeFixture) newScene(t *testing.T) *lab {
 	return l
 }
 
-func newLab(ctx context.Context, t *testing.T, h *nodeFixture, newCluster func(fakes.Layout) *fakes.Cluster) *lab {
+func newLab(ctx context.Context, t *testing.T, f *nodeFixture, newCluster func(fakes.Layout) *fakes.Cluster) *lab {
 	t.Helper()
-	l := &lab{t: t, home: h, ups: make(chan boot, 9), ctx: watchProgress(ctx, t, h.dir)}
+	l := &lab{t: t, fixture: f, bootReports: make(chan bootReport, 9), ctx: watchProgress(ctx, t, f.dir)}
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	_, port, _ := net.SplitHostPort(listener.Addr().String())
 	url := "http://" + host + ":" + port
 
 	l.vm = &machine{
-		disks: h.disks,
-		dir:   h.dir,
+		disks: f.disks,
+		dir:   f.dir,
 		ssh:   freePort(t),
 		down:  func() { fakeaccess.MachineOf(l.machine).ReportDown() },
 	}
@@ -175,16 +178,18 @@ func newLab(ctx context.Context, t *testing.T, h *nodeFixture, newCluster func(f
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = bmc.Close() })
 
-	l.node = lifecycle.Node{Name: h.name, Role: h.role, XName: xname, Addr: l.vm.ssh, BMC: bmc.Addr()}
-	layout := h.others
-	layout.Nodes, layout.Pace = []lifecycle.Node{l.node}, 20
+	l.node = lifecycle.Node{Name: f.name, Role: f.role, XName: xname, Addr: l.vm.ssh, BMC: bmc.Addr()}
+	layout := f.others
+	layout.Nodes = []lifecycle.Node{l.node}
+	layout.Pace = 20
 	l.Cluster = newCluster(layout)
 	if first := l.Machine("ncn-m001"); first != nil { // the guest has no rpm
 		require.NoError(t, first.Remove(simenv.DocsRPM))
 	}
-	l.machine = l.Machine(h.name)
+	l.machine = l.Machine(f.name)
+
 	l.exec = sshrun.New(sshrun.Config{
-		Signers: []ssh.Signer{h.us}, KnownHosts: filepath.Join(h.dir, "known_hosts"), Timeout: 20 * time.Second,
+		Signers: []ssh.Signer{f.clientKey}, KnownHosts: filepath.Join(f.dir, "known_hosts"), Timeout: 20 * time.Second,
 	})
 	t.Cleanup(func() { _ = l.exec.Close() })
 	fakeaccess.MachineOf(l.machine).ConnectHardware(l.exec, ipmi.New(ipmi.Config{
@@ -199,26 +204,33 @@ func newLab(ctx context.Context, t *testing.T, h *nodeFixture, newCluster func(f
 		}
 	}
 
-	err = fakeaccess.BootStoreOf(l.Cluster).WithNodeView(t.Context(), h.name, func(v membss.NodeView) error {
+	l.configureNetworkBoot(url)
+	server := &http.Server{Handler: l.newServiceHandler(url), ReadHeaderTimeout: time.Minute}
+	go func() { _ = server.Serve(listener) }()
+	t.Cleanup(func() { _ = server.Close() })
+	return l
+}
+
+// configureNetworkBoot points the firmware and the node's BSS entry at the services at url.
+func (l *lab) configureNetworkBoot(url string) {
+	t := l.t
+	name := l.fixture.name
+	err := fakeaccess.BootStoreOf(l.Cluster).WithNodeView(t.Context(), name, func(v membss.NodeView) error {
 		component, _ := v.ComponentByXName(xname)
 		l.vm.mac = component.MAC[0]
 		return nil
 	})
 	require.NoError(t, err)
 	l.vm.bootsFrom = url + "/apis/bss/boot/v1/bootscript?mac=" + l.vm.mac
+
 	err = bss.Update(t.Context(), l.BSS(), xname, func(e *bss.Entry) error {
-		image := "ncn-images/" + h.image + "/0.1.109"
+		image := "ncn-images/" + l.fixture.image + "/0.1.109"
 		e.Kernel, e.Initrd = "s3://"+image+"/kernel", "s3://"+image+"/initrd"
-		e.Params = "console=ttyS0 net.ifnames=0 panic=10 quiet mitigations=off init_on_alloc=0 hostname=" + h.name +
+		e.Params = "console=ttyS0 net.ifnames=0 panic=10 quiet mitigations=off init_on_alloc=0 hostname=" + name +
 			" metal.no-wipe=1 metal.server=" + url + "/" + image
 		return nil
 	})
 	require.NoError(t, err)
-
-	server := &http.Server{Handler: l.newServiceHandler(url), ReadHeaderTimeout: time.Minute}
-	go func() { _ = server.Serve(listener) }()
-	t.Cleanup(func() { _ = server.Close() })
-	return l
 }
 
 // watchProgress returns a context that ends, and fails the test, when the machine in dir has
@@ -233,8 +245,7 @@ func watchProgress(parent context.Context, t *testing.T, dir string) context.Con
 	return ctx
 }
 
-// newServiceHandler is what the node finds on its network: the site's services, images, and our
-// key.
+// newServiceHandler serves the site's APIs, the images and the test's public key to the node.
 func (l *lab) newServiceHandler(url string) http.Handler {
 	site := fakehttp.New(fakehttp.Config{
 		Cluster: l.Cluster, ChainURL: url + "/apis/bss", AdvertiseURL: url,
@@ -243,37 +254,44 @@ func (l *lab) newServiceHandler(url string) http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("/", site)
 	mux.HandleFunc("GET /key.pub", func(w http.ResponseWriter, _ *http.Request) {
-		_, _ = w.Write(ssh.MarshalAuthorizedKey(l.home.us.PublicKey()))
+		_, _ = w.Write(ssh.MarshalAuthorizedKey(l.fixture.clientKey.PublicKey()))
 	})
-	image := func(w http.ResponseWriter, r *http.Request) {
-		file := strings.Replace(r.PathValue("file"), "rootfs", "filesystem.squashfs", 1)
-		if file == "filesystem.squashfs" && r.PathValue("version") == brokenVersion {
-			_, _ = io.WriteString(w, "no file system")
-			return
-		}
-		if file == "filesystem.squashfs" && r.Method == http.MethodGet {
-			l.mu.Lock()
-			l.installing = true
-			l.mu.Unlock()
-		}
-		http.ServeFile(w, r, filepath.Join(l.home.images, file))
-	}
-	mux.HandleFunc("GET /ncn-images/{image}/{version}/{file}", image)
-	mux.HandleFunc("GET /boot-images/{id}/{file}", image)
-	mux.HandleFunc("POST /test/up", func(_ http.ResponseWriter, r *http.Request) {
-		body, _ := io.ReadAll(r.Body)
-		var b boot
-		if err := json.Unmarshal(body, &b); err != nil {
-			l.t.Errorf("the node reports its boot with %q: %v", body, err)
-		}
-		l.mu.Lock()
-		installed := l.installing
-		l.installing = false
-		l.mu.Unlock()
-		fakeaccess.MachineOf(l.machine).ReportUp(b.Boot, b.CmdLine, installed)
-		l.ups <- b
-	})
+
+	mux.HandleFunc("GET /ncn-images/{image}/{version}/{file}", l.serveImage)
+	mux.HandleFunc("GET /boot-images/{id}/{file}", l.serveImage)
+	mux.HandleFunc("POST /test/up", l.handleBootReport)
 	return mux
+}
+
+func (l *lab) serveImage(w http.ResponseWriter, r *http.Request) {
+	file := strings.Replace(r.PathValue("file"), "rootfs", "filesystem.squashfs", 1)
+	if file == "filesystem.squashfs" && r.PathValue("version") == brokenVersion {
+		_, _ = io.WriteString(w, "no file system")
+		return
+	}
+
+	if file == "filesystem.squashfs" && r.Method == http.MethodGet {
+		l.mu.Lock()
+		l.installing = true
+		l.mu.Unlock()
+	}
+	http.ServeFile(w, r, filepath.Join(l.fixture.images, file))
+}
+
+func (l *lab) handleBootReport(_ http.ResponseWriter, r *http.Request) {
+	body, _ := io.ReadAll(r.Body)
+	var b bootReport
+	if err := json.Unmarshal(body, &b); err != nil {
+		l.t.Errorf("the node reports its boot with %q: %v", body, err)
+	}
+
+	l.mu.Lock()
+	installed := l.installing
+	l.installing = false
+	l.mu.Unlock()
+
+	fakeaccess.MachineOf(l.machine).ReportUp(b.Boot, b.CmdLine, installed)
+	l.bootReports <- b
 }
 
 func (l *lab) setNoWipe(value string) {
@@ -287,21 +305,20 @@ func (l *lab) setNoWipe(value string) {
 	require.NoError(l.t, err)
 }
 
-// waitUp waits until the node is up on a new boot, and lets us log in.
-func (l *lab) waitUp() boot {
+// waitUp waits for the node's next boot report, and trusts the host key in it.
+func (l *lab) waitUp() bootReport {
 	l.t.Helper()
 	select {
-	case b := <-l.ups:
+	case b := <-l.bootReports:
 		require.NoError(l.t, l.exec.SetHostKeys(l.ctx, l.node, []string{b.Key}))
 		return b
 	case <-l.ctx.Done():
 		l.t.Fatal("the node does not come up")
 	}
-	return boot{}
+	return bootReport{}
 }
 
-// runShell runs a script on the node as soon as the node admits us, past the cluster and its
-// checks.
+// runShell runs a script as soon as the node accepts logins. It bypasses the fake cluster.
 func (l *lab) runShell(script string) string {
 	l.t.Helper()
 	var out lifecycle.Result
@@ -341,8 +358,7 @@ func freePort(t *testing.T) string {
 			return addr
 		}
 	}
+
 	t.Fatal("no port is free")
 	return ""
 }
-
-var _ power.Controller = (*machine)(nil)

@@ -6,14 +6,11 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"sync"
-	"syscall"
 	"testing"
 
 	"github.com/ncnkit/lifecycle"
@@ -21,7 +18,7 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// virtualNode is a node that a virtual machine plays in a cluster of fakes.
+// virtualNode describes the one node of a fake cluster that is a virtual machine.
 type virtualNode struct {
 	name   string
 	role   lifecycle.Role
@@ -32,28 +29,28 @@ type virtualNode struct {
 
 var (
 	worker = virtualNode{
-		"ncn-w003", lifecycle.Worker, "k8s", []string{"2G", "2G", "4G"},
-		fakes.Layout{Release: fakes.CSM12, Masters: 1, Workers: 2},
+		name: "ncn-w003", role: lifecycle.Worker, image: "k8s", disks: []string{"2G", "2G", "4G"},
+		others: fakes.Layout{Release: fakes.CSM12, Masters: 1, Workers: 2},
 	}
 	master = virtualNode{
-		"ncn-m003", lifecycle.Master, "k8s", []string{"2G", "2G", "2G"}, fakes.Layout{Release: fakes.CSM12, Masters: 2},
+		name: "ncn-m003", role: lifecycle.Master, image: "k8s", disks: []string{"2G", "2G", "2G"},
+		others: fakes.Layout{Release: fakes.CSM12, Masters: 2},
 	}
 	storage = virtualNode{
-		"ncn-s003", lifecycle.Storage, "ceph", []string{"2G", "2G", "2100M", "2100M"},
-		fakes.Layout{Release: fakes.CSM12, Masters: 1, Storage: 2},
+		name: "ncn-s003", role: lifecycle.Storage, image: "ceph", disks: []string{"2G", "2G", "2100M", "2100M"},
+		others: fakes.Layout{Release: fakes.CSM12, Masters: 1, Storage: 2},
 	}
 )
 
 // boardUUID is the UUID that DMI and the BMC report.
 const boardUUID = "3f1c0c5e-7d1e-4a4b-9a4e-0000000000a1"
 
-// machine is a virtual machine with the disks of a small node, and the chassis behind its BMC: a
-// [power.Controller] for itself. Its firmware boots from the network, whatever the boot override
-// says: no disk has a boot loader.
+// machine is a virtual machine with the disks of a small node, and the back end of its BMC. It
+// always boots from the network, because no disk has a boot loader.
 type machine struct {
 	disks     []string // sizes
 	dir       string   // holds its disks and console.log
-	ssh       string   // leads to its port 22
+	ssh       string   // the host address that is forwarded to its port 22
 	mac       string
 	bootsFrom string // URL of an iPXE script
 	down      func() // is called when its operating system has ended
@@ -64,6 +61,9 @@ type machine struct {
 	diskSet int // counts the replacements of the disks; part of their WWNs and serial numbers
 }
 
+var _ power.Controller = (*machine)(nil)
+
+// makeDisks creates blank disks, and a small USB stick.
 func (m *machine) makeDisks() error {
 	for i, size := range append(slices.Clone(m.disks), "64M") {
 		out, err := exec.Command("qemu-img", "create", "-q", "-f", "qcow2", m.diskPath(i), size).CombinedOutput()
@@ -85,7 +85,7 @@ func (m *machine) replaceDisks() error {
 
 func (m *machine) diskPath(i int) string { return filepath.Join(m.dir, fmt.Sprintf("disk%d.qcow2", i)) }
 
-// turnOn starts the machine: at its firmware, or as it was when the named snapshot was taken.
+// turnOn resumes the named snapshot, or boots the machine if the name is empty.
 func (m *machine) turnOn(snapshot string) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -96,16 +96,17 @@ func (m *machine) startEmulator(snapshot string) error {
 	if m.qemu.isRunning() {
 		return nil
 	}
+
 	args := []string{
 		"-machine", "q35,usb=off", "-accel", "tcg,tb-size=256", "-cpu", "qemu64", "-smp", "1", "-m", "640",
 		"-uuid", boardUUID,
 		"-nodefaults", "-no-user-config", "-display", "none",
-		"-chardev", "file,id=console,append=on,path=" + filepath.Join(m.dir, "console.log"), "-serial",
-		"chardev:console",
+		"-chardev", "file,id=console,append=on,path=" + filepath.Join(m.dir, "console.log"),
+		"-serial", "chardev:console",
 		"-chardev", "socket,id=monitor,fd=3", "-mon", "chardev=monitor,mode=control",
 		"-netdev", "user,id=net0,hostfwd=tcp:" + m.ssh + "-:22,bootfile=" + m.bootsFrom,
-		"-device", "virtio-net-pci,netdev=net0,bootindex=1,mac=" + m.mac, "-device", "virtio-rng-pci", "-device",
-		"ahci,id=ahci0",
+		"-device", "virtio-net-pci,netdev=net0,bootindex=1,mac=" + m.mac,
+		"-device", "virtio-rng-pci", "-device", "ahci,id=ahci0",
 	}
 	for i := range m.disks {
 		args = append(args, "-drive",
@@ -119,12 +120,13 @@ func (m *machine) startEmulator(snapshot string) error {
 	if snapshot != "" {
 		args = append(args, "-loadvm", snapshot)
 	}
+
 	var err error
 	m.qemu, err = startQEMU(m.down, args...)
 	return err
 }
 
-// turnOff takes the machine's power away.
+// turnOff cuts the machine's power.
 func (m *machine) turnOff() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -142,20 +144,20 @@ func (m *machine) showConsole(t *testing.T) {
 func (m *machine) saveSnapshot(snapshot string) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.qemu.sendCommand("human-monitor-command", map[string]string{"command-line": "savevm " + snapshot})
+	return m.qemu.sendHumanCommand("savevm " + snapshot)
 }
 
-// setNetworkLink plugs its network in ("on") or out ("off").
+// setNetworkLink sets the network link to "on" or "off".
 func (m *machine) setNetworkLink(state string) error {
-	return m.qemu.sendCommand("human-monitor-command", map[string]string{"command-line": "set_link net0 " + state})
+	return m.qemu.sendHumanCommand("set_link net0 " + state)
 }
 
 // hashDisk hashes what was written to a disk.
 func (m *machine) hashDisk(disk int) (string, error) {
-	if err := m.qemu.sendCommand("human-monitor-command",
-		map[string]string{"command-line": fmt.Sprintf("qemu-io disk%d flush", disk)}); err != nil {
+	if err := m.qemu.sendHumanCommand(fmt.Sprintf("qemu-io disk%d flush", disk)); err != nil {
 		return "", err
 	}
+
 	out, err := exec.Command("qemu-img", "map", "--force-share", "--output=json", m.diskPath(disk)).Output()
 	if err != nil {
 		return "", err
@@ -167,11 +169,13 @@ func (m *machine) hashDisk(disk int) (string, error) {
 	if err := json.Unmarshal(out, &extents); err != nil {
 		return "", err
 	}
+
 	image, err := os.Open(m.diskPath(disk))
 	if err != nil {
 		return "", err
 	}
 	defer image.Close()
+
 	all := sha256.New()
 	for _, e := range extents {
 		if e.Data {
@@ -201,12 +205,14 @@ func (m *machine) SystemUUID(context.Context, power.BMC) (string, error) { retur
 func (m *machine) Do(_ context.Context, _ power.BMC, a power.Action) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	if !m.qemu.isRunning() && a != power.ActionOn && a != power.ActionOff {
 		return lifecycle.Precondition.Errorf("the chassis is off")
 	}
 	if a != power.ActionOff && !m.boot.Persistent {
 		m.boot = power.Boot{Device: power.DeviceNone} // the firmware has used it
 	}
+
 	switch a {
 	case power.ActionOn:
 		return m.startEmulator("")
@@ -238,111 +244,3 @@ func (m *machine) SetBoot(_ context.Context, _ power.BMC, b power.Boot) error {
 }
 
 func (*machine) CheckWritePermitted(context.Context, power.BMC) error { return nil }
-
-// qemu is a running QEMU, and the connection to its monitor.
-type qemu struct {
-	cmd       *exec.Cmd
-	monitor   net.Conn
-	responses chan qmpMessage // is closed when QEMU has ended
-	ended     chan struct{}   // is closed when its process is gone
-}
-
-// qmpMessage is a message of the monitor (docs/interop/qmp-spec in QEMU).
-type qmpMessage struct {
-	Event  string
-	Return json.RawMessage
-	Error  *struct{ Desc string }
-}
-
-func startQEMU(down func(), args ...string) (*qemu, error) {
-	pair, err := syscall.Socketpair(syscall.AF_UNIX, syscall.SOCK_STREAM|syscall.SOCK_CLOEXEC, 0)
-	if err != nil {
-		return nil, err
-	}
-	ours, theirs := os.NewFile(uintptr(pair[0]), "monitor"), os.NewFile(uintptr(pair[1]), "monitor")
-	defer ours.Close()
-	defer theirs.Close()
-	q := &qemu{
-		cmd: exec.Command("qemu-system-x86_64", args...), responses: make(chan qmpMessage), ended: make(chan struct{}),
-	}
-	if q.monitor, err = net.FileConn(ours); err != nil {
-		return nil, err
-	}
-	q.cmd.ExtraFiles = []*os.File{theirs}
-	q.cmd.Stderr = os.Stderr
-	q.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	started := make(chan error)
-	go func() {
-		runtime.LockOSThread() // Pdeathsig is about the thread that starts the process
-		defer runtime.UnlockOSThread()
-		err := q.cmd.Start()
-		started <- err
-		if err == nil {
-			_ = q.cmd.Wait()
-		}
-		close(q.ended)
-	}()
-	if err := <-started; err != nil {
-		return nil, err
-	}
-	go q.readMessages(down)
-	return q, q.sendCommand("qmp_capabilities", nil)
-}
-
-func (q *qemu) readMessages(down func()) {
-	defer close(q.responses)
-	defer down()
-	for d := json.NewDecoder(q.monitor); ; {
-		var a qmpMessage
-		switch err := d.Decode(&a); {
-		case err != nil:
-			return
-		case a.Event == "RESET":
-			down()
-		case a.Return != nil || a.Error != nil:
-			q.responses <- a
-		}
-	}
-}
-
-// sendCommand sends a command to the monitor, and waits for its response. Commands of the human
-// monitor print nothing but errors.
-func (q *qemu) sendCommand(command string, arguments any) error {
-	message := map[string]any{"execute": command}
-	if arguments != nil {
-		message["arguments"] = arguments
-	}
-	if err := json.NewEncoder(q.monitor).Encode(message); err != nil {
-		return err
-	}
-	switch a, ok := <-q.responses; {
-	case !ok:
-		return fmt.Errorf("%s: QEMU has ended", command)
-	case a.Error != nil:
-		return fmt.Errorf("%s: %s", command, a.Error.Desc)
-	case string(a.Return) != "{}" && string(a.Return) != `""`:
-		return fmt.Errorf("%s: %s", command, a.Return)
-	}
-	return nil
-}
-
-func (q *qemu) isRunning() bool {
-	if q == nil {
-		return false
-	}
-	select {
-	case <-q.ended:
-		return false
-	default:
-		return true
-	}
-}
-
-func (q *qemu) kill() {
-	if q == nil {
-		return
-	}
-	_ = q.cmd.Process.Kill()
-	<-q.ended
-	_ = q.monitor.Close()
-}

@@ -20,78 +20,83 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-type scene struct {
+type scenario struct {
 	name string
-	play func(*lab)
+	run  func(*lab)
 }
 
 func TestWorker(t *testing.T) {
-	runScenes(t, worker,
-		scene{"package fakes has the same disks", (*lab).compareWithFakes},
-		scene{"a rebuild installs the node again", (*lab).testRebuildWorker},
-		scene{"a node with blank disks is rebuilt", (*lab).rebuildOnBlankDisks},
-		scene{"a node whose new image does not boot is rolled back", (*lab).rollBackBrokenImage},
-		scene{"a reset in the middle of the erasing", (*lab).resetWhileErasing},
-		scene{"the network is cut in the middle of the erasing", (*lab).cutWhileErasing},
-		scene{"a run that is killed while the node erases is resumed", (*lab).killedWhileErasing},
-		scene{"a process that holds a mount", (*lab).testBusyMount},
-		scene{"LVM on the third disk is erased", (*lab).wipeLVM},
-		scene{"LVM on an array on the third disk is erased", (*lab).wipeLVMOnArray},
-		scene{"an OSD that is not active is refused", (*lab).testForeignOSD},
+	runScenarios(t, worker,
+		scenario{"package fakes has the same disks", (*lab).compareWithFakes},
+		scenario{"a rebuild installs the node again", (*lab).testRebuildWorker},
+		scenario{"a node with blank disks is rebuilt", (*lab).rebuildOnBlankDisks},
+		scenario{"a node whose new image does not boot is rolled back", (*lab).rollBackBrokenImage},
+		scenario{"a reset in the middle of the erasing", (*lab).resetWhileErasing},
+		scenario{"the network is cut in the middle of the erasing", (*lab).cutWhileErasing},
+		scenario{"a run that is killed while the node erases is resumed", (*lab).killedWhileErasing},
+		scenario{"a process that holds a mount", (*lab).testBusyMount},
+		scenario{"LVM on the third disk is erased", (*lab).wipeLVM},
+		scenario{"LVM on an array on the third disk is erased", (*lab).wipeLVMOnArray},
+		scenario{"an OSD that is not active is refused", (*lab).testForeignOSD},
 	)
 }
 
 func TestMaster(t *testing.T) {
-	runScenes(t, master,
-		scene{"package fakes has the same disks", (*lab).compareWithFakes},
-		scene{"a rebuild installs the node again", (*lab).rebuildMaster},
+	runScenarios(t, master,
+		scenario{"package fakes has the same disks", (*lab).compareWithFakes},
+		scenario{"a rebuild installs the node again", (*lab).rebuildMaster},
 	)
 }
 
 func TestStorage(t *testing.T) {
-	runScenes(t, storage,
-		scene{"package fakes has the same disks", (*lab).compareWithFakes},
-		scene{"a rebuild keeps the OSDs", func(l *lab) { l.rebuildStorage(ncn.Image("ncn-images/ceph", "0.1.110")) }},
-		scene{"an upgrade to a later generation keeps the arrays too", (*lab).upgradeStorage},
+	runScenarios(t, storage,
+		scenario{"package fakes has the same disks", (*lab).compareWithFakes},
+		scenario{"a rebuild keeps the OSDs", func(l *lab) {
+			l.rebuildStorage(ncn.Image("ncn-images/ceph", "0.1.110"))
+		}},
+		scenario{"an upgrade to a later generation keeps the arrays too", (*lab).upgradeStorage},
 	)
 }
 
-// runScenes begins each scene with the node as it was right after its installation.
-func runScenes(t *testing.T, n virtualNode, scenes ...scene) {
+// runScenarios begins each scenario with the node as it was right after its installation.
+func runScenarios(t *testing.T, n virtualNode, scenarios ...scenario) {
 	t.Parallel()
-	h := newNodeFixture(t, n)
-	for _, scene := range scenes {
-		t.Run(scene.name, func(t *testing.T) {
+	fixture := newNodeFixture(t, n)
+
+	for _, scenario := range scenarios {
+		t.Run(scenario.name, func(t *testing.T) {
 			t.Parallel()
 			began := time.Now()
-			scene.play(h.newScene(t))
+			scenario.run(fixture.newScenario(t))
 			t.Logf("took %v", time.Since(began).Round(time.Second))
 		})
 	}
 }
 
-// layout lists what is on the disks, without names that change from boot to boot.
-const layout = `lsblk --noheadings --raw --output TYPE,FSTYPE,LABEL,MOUNTPOINT | sort`
+// listLayout prints what is on the disks, without names that change from boot to boot.
+const listLayout = `lsblk --noheadings --raw --output TYPE,FSTYPE,LABEL,MOUNTPOINT | sort`
 
-// compareWithFakes leaves out what the two name differently: partition tables, which lsblk does not
-// show, and the labels of the members of arrays.
+// compareWithFakes checks that a fake node has the same disk layout. It ignores partition tables,
+// which lsblk does not show, and the labels of RAID members.
 func (l *lab) compareWithFakes() {
 	var want, got []string
 	var list func([]*blockdev.Device) []*blockdev.Device
 	list = func(devices []*blockdev.Device) []*blockdev.Device {
 		for _, d := range devices {
-			want = append(want, strings.Join([]string{d.Type, strings.TrimPrefix(d.Signature, "gpt"), d.Label, d.Mount},
-				" "))
+			fields := []string{d.Type, strings.TrimPrefix(d.Signature, "gpt"), d.Label, d.Mount}
+			want = append(want, strings.Join(fields, " "))
 			list(d.Children)
 		}
 		return devices
 	}
 	l.Machine(l.node.Name[:5] + "001").ChangeDisks(list)
-	for line := range strings.Lines(l.runShell(layout)) {
+
+	for line := range strings.Lines(l.runShell(listLayout)) {
 		if !strings.HasPrefix(line, "loop ") {
 			got = append(got, strings.TrimSuffix(line, "\n"))
 		}
 	}
+
 	unique := func(lines []string) []string {
 		for i, line := range lines {
 			if strings.HasPrefix(line, "part linux_raid_member ") {
@@ -113,27 +118,31 @@ func (l *lab) newRebuildSpec() ncn.Spec {
 }
 
 func (l *lab) testRebuildWorker() {
-	before := l.runShell(layout)
+	before := l.runShell(listLayout)
 	l.runShell("echo kept >/root/.ssh/config; echo lost >/root/other")
+
 	require.NoError(l.t, ncn.Rebuild(l.ctx, l.ncnHost(), ncn.Worker))
+
 	l.requireRebuilt(before)
 	require.Equal(l.t, "kept", l.runShell("cat /root/.ssh/config"))
 	require.Equal(l.t, "gone", l.runShell("test -e /root/other || echo gone"))
 }
 
 func (l *lab) rebuildMaster() {
-	before := l.runShell(layout)
+	before := l.runShell(listLayout)
 	l.runShell("cd /etc/cray/kubernetes/encryption; echo secret: k >d857.yaml; ln -sf d857.yaml current.yaml")
+
 	require.NoError(l.t, ncn.Rebuild(l.ctx, l.ncnHost(), ncn.Master))
+
 	require.Equal(l.t, "d857.yaml", l.runShell("readlink /etc/cray/kubernetes/encryption/current.yaml"))
 	require.Equal(l.t, "secret: k", l.runShell("cat /run/kube-apiserver.keys"))
 	l.requireRebuilt(before)
 }
 
-// rebuildStorage upgrades the node as CSM does: the bytes of its OSDs stay, and its own
-// installation does not.
+// rebuildStorage upgrades the node as CSM does: the OS is replaced, and the OSDs stay unchanged.
 func (l *lab) rebuildStorage(image ncn.Option) {
-	before, osds := l.runShell(layout), l.hashOSDDisks()
+	before := l.runShell(listLayout)
+	osds := l.hashOSDDisks()
 	l.runShell("echo lost >/root/other")
 	l.OnCall(nil, func(c fakes.Call) error {
 		if c.Name == "csm.spire-join" { // a fake master cannot log in to the virtual node
@@ -141,7 +150,9 @@ func (l *lab) rebuildStorage(image ncn.Option) {
 		}
 		return nil
 	})
+
 	require.NoError(l.t, ncn.Rebuild(l.ctx, l.ncnHost(), ncn.Storage, image))
+
 	l.runShell("curl --fail http://127.0.0.1/ && systemctl is-active keepalived.service && ls " +
 		"/etc/systemd/system/*.wants/ceph-*@osd.*")
 	require.Equal(l.t, "600", l.runShell("stat -c %a /etc/kubernetes/admin.conf"))
@@ -154,7 +165,9 @@ func (l *lab) rebuildStorage(image ncn.Option) {
 func (l *lab) upgradeStorage() {
 	const uuid = "blkid --output value --match-tag UUID --match-token LABEL=ROOTRAID"
 	before := l.runShell(uuid)
+
 	l.rebuildStorage(ncn.Image("boot-images", "8f54f12c-5fe1-4f4e-9cb0-8102f2134aee"))
+
 	require.Equal(l.t, before, l.runShell(uuid))
 }
 
@@ -162,6 +175,7 @@ func (l *lab) upgradeStorage() {
 func (l *lab) hashOSDDisks() []string {
 	l.t.Helper()
 	l.runShell("sync")
+
 	var sums []string
 	for i := 2; i < len(l.vm.disks); i++ {
 		sum, err := l.vm.hashDisk(i)
@@ -174,9 +188,9 @@ func (l *lab) hashOSDDisks() []string {
 
 // resetWhileErasing resets the node when one partition of three is erased. The run must end, and
 // say that the result is unknown. The node comes back without that partition. A retry erases
-// nothing, and the job mends the node once an operator continues it.
+// nothing, and the job repairs the node once an operator continues it.
 func (l *lab) resetWhileErasing() {
-	before := l.runShell(layout)
+	before := l.runShell(listLayout)
 	l.pauseAt("wipefs", "--all /dev/sd?2", "sleep infinity")
 	ended := make(chan error, 1)
 	go func() { ended <- ncn.Rebuild(l.ctx, l.ncnHost(), ncn.Worker) }()
@@ -189,9 +203,10 @@ func (l *lab) resetWhileErasing() {
 	l.waitUp()
 	l.requireDisarmed()
 	require.Equal(l.t, 1, l.machine.Generation())
-	require.NotEqual(l.t, before, l.runShell(layout))
+	require.NotEqual(l.t, before, l.runShell(listLayout))
 
 	require.ErrorIs(l.t, ncn.Rebuild(l.ctx, l.ncnHost(), ncn.Worker), lifecycle.ErrNeedsAttention)
+
 	jobs := newJobService(l.site)
 	all, err := jobs.List(l.ctx, job.Filter{})
 	require.NoError(l.t, err)
@@ -201,10 +216,10 @@ func (l *lab) resetWhileErasing() {
 	l.requireRebuilt(before)
 }
 
-// cutWhileErasing takes the node's network away. The node erases the rest meanwhile, and the run
-// learns it afterwards.
+// cutWhileErasing disconnects the node's network. The node finishes erasing on its own, and the run
+// picks up the result after reconnecting.
 func (l *lab) cutWhileErasing() {
-	before := l.runShell(layout)
+	before := l.runShell(listLayout)
 	l.pauseAt("wipefs", "--all /dev/sd?2", "until ip -oneline link show eth0 | grep -q NO-CARRIER; do sleep 0.1; done")
 	ended := make(chan error, 1)
 	go func() { ended <- ncn.Rebuild(l.ctx, l.ncnHost(), ncn.Worker) }()
@@ -218,18 +233,19 @@ func (l *lab) cutWhileErasing() {
 		}
 		return nil
 	}, nil)
+
 	require.NoError(l.t, l.vm.setNetworkLink("off"))
 	cut.Store(true)
-	l.waitUntil("a question has failed, and the run asks again", func() bool { return unanswered.Load() >= 2 })
+	l.waitUntil("a status query has failed and is retried", func() bool { return unanswered.Load() >= 2 })
 	require.NoError(l.t, l.vm.setNetworkLink("on"))
+
 	require.NoError(l.t, <-ended)
 	l.requireRebuilt(before)
 }
 
-// killedWhileErasing ends the process that runs the job, as far as the cluster can tell, right
-// after the erasing began.
+// killedWhileErasing simulates a crash of the job's process right after the erasing has begun.
 func (l *lab) killedWhileErasing() {
-	before := l.runShell(layout)
+	before := l.runShell(listLayout)
 	first := l.Journal().Process("first")
 	ctx, cancel := context.WithCancel(l.ctx)
 	defer cancel()
@@ -244,10 +260,12 @@ func (l *lab) killedWhileErasing() {
 		}
 		return nil
 	}
+
 	doomed := *l.site
 	doomed.Journal = first
 	id, err := newJobService(&doomed).Submit(ctx, l.newRebuildSpec())
 	require.NoError(l.t, err)
+
 	l.OnCall(nil, killed)
 	require.Error(l.t, newJobService(&doomed).Execute(ctx, id))
 	l.OnCall(nil, nil)
@@ -257,15 +275,17 @@ func (l *lab) killedWhileErasing() {
 	l.requireRebuilt(before)
 }
 
-// testBusyMount has a process work in a directory that the wipe must unmount: the wipe stops before
-// it erases, and puts back what it stopped.
+// testBusyMount keeps a mount busy that the wipe must unmount. The wipe stops before erasing, and
+// restarts the services that it has stopped.
 func (l *lab) testBusyMount() {
-	before := l.runShell(layout)
+	before := l.runShell(listLayout)
 	l.runShell("(cd /var/lib/kubelet && exec setsid sleep infinity) </dev/null >/dev/null 2>&1 &")
+
 	err := ncn.Rebuild(l.ctx, l.ncnHost(), ncn.Worker)
+
 	require.ErrorIs(l.t, err, lifecycle.Internal)
 	require.ErrorContains(l.t, err, "/var/lib/kubelet does not unmount; its services run again; no disk was erased")
-	require.Equal(l.t, before, l.runShell(layout))
+	require.Equal(l.t, before, l.runShell(listLayout))
 	l.runShell("systemctl is-active kubelet.service && systemctl is-active containerd.service")
 	require.Equal(l.t, 1, l.machine.Generation())
 	l.requireDisarmed()
@@ -282,7 +302,7 @@ wipefs --quiet --all $disk[123] $disk
 udevadm settle
 `
 
-// useThirdDisk makes the file systems of containers in a volume group on $on, and has them used.
+// useThirdDisk creates a volume group on $on, and runs containerd and the kubelet on its volumes.
 const useThirdDisk = `pvcreate --quiet --yes $on
 vgcreate --quiet metalvg1 $on
 lvcreate --quiet --yes --name CONRUN --size 400M metalvg1
@@ -310,25 +330,29 @@ on=/dev/md/DATA
 
 func (l *lab) wipeThirdDisk() {
 	l.AllowArmed(l.node.Name)
-	waiver := ncn.Waive("validate-before", "the scene has unmounted /var/lib/containerd")
+	waiver := ncn.Waive("validate-before", "the scenario has unmounted /var/lib/containerd")
 	require.NoError(l.t, ncn.Drain(l.ctx, l.ncnHost(), waiver))
+
 	require.NoError(l.t, ncn.Wipe(l.ctx, l.ncnHost(), ncn.Worker))
-	require.Equal(l.t, "disk",
-		l.runShell("lsblk --noheadings --output TYPE,FSTYPE,PTTYPE $(lsblk --noheadings --paths --nodeps --sort SIZE "+
-			"--output NAME | tail -n 1) | xargs"))
+
+	const largestDisk = "$(lsblk --noheadings --paths --nodeps --sort SIZE --output NAME | tail -n 1)"
+	contents := l.runShell("lsblk --noheadings --output TYPE,FSTYPE,PTTYPE " + largestDisk + " | xargs")
+	require.Equal(l.t, "disk", contents, "no partition, volume or signature is left")
 }
 
-// testForeignOSD puts an OSD of Ceph onto the third disk, whose volume group is not active: no list
-// shows a volume.
+// testForeignOSD puts a Ceph OSD on the third disk. Its volume group is inactive, so lsblk shows no
+// volume.
 func (l *lab) testForeignOSD() {
 	l.runShell(clearThirdDisk + `vgcreate --quiet ceph-8f54f12c $disk
 lvcreate --quiet --yes --name osd-block-6187f807 --extents 100%FREE ceph-8f54f12c
 vgchange --activate n ceph-8f54f12c`)
-	before := l.runShell(layout)
+	before := l.runShell(listLayout)
+
 	err := ncn.Wipe(l.ctx, l.ncnHost(), ncn.Worker)
+
 	require.Equal(l.t, lifecycle.StateRefused, lifecycle.StateOf(err))
 	require.ErrorContains(l.t, err, "belongs to the volume group ceph-8f54f12c")
-	require.Equal(l.t, before, l.runShell(layout))
+	require.Equal(l.t, before, l.runShell(listLayout))
 	l.requireDisarmed()
 }
 
@@ -363,7 +387,7 @@ func (l *lab) waitPaused() {
 func (l *lab) requireRebuilt(disks string) {
 	l.t.Helper()
 	require.Equal(l.t, 2, l.machine.Generation())
-	require.Equal(l.t, disks, l.runShell(layout))
+	require.Equal(l.t, disks, l.runShell(listLayout))
 	l.requireDisarmed()
 }
 
