@@ -1,3 +1,3 @@
-// Package bench compares this module with its peers, in one run: `make -C internal/test bench`. Figures are told,
-// and not judged; docs/design/benchmarks.md has the latest figures, with machine and date.
+// Package bench compares this module with similar tools: `make -C internal/test bench`. The tests
+// log their results and enforce no thresholds. docs/design/benchmarks.md has the latest results.
 package bench

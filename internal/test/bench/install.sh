@@ -1,8 +1,9 @@
 #!/usr/bin/env bash
-# Installs, from Debian, the peers of the benchmarks: a web server, a load generator and an S3 client. What is there already is left alone,
-# and no service is started. What cannot be installed is said by the benchmark that needs it, which then leaves it out.
+# Installs nginx, wrk and rclone from Debian, without starting any service. Programs that are
+# already installed are left alone. A benchmark is skipped if its program cannot be installed.
 set -euo pipefail
 export DEBIAN_FRONTEND=noninteractive PATH=$PATH:/usr/sbin
+
 missing=()
 command -v nginx >/dev/null || missing+=(nginx-light)
 command -v wrk >/dev/null || missing+=(wrk)
@@ -12,7 +13,8 @@ if ! command -v apt-get >/dev/null || [ "$(id -u)" -ne 0 ]; then
   echo "bench: install ${missing[*]} first; this script can do so as root on Debian" >&2
   exit 0
 fi
-# policy-rc.d with 101 keeps the packages' scripts from starting anything. One that is there is somebody else's.
+
+# A policy-rc.d that exits with 101 keeps packages from starting services. Keep an existing one.
 policy=/usr/sbin/policy-rc.d
 if [ -e "$policy" ]; then
   status=0
@@ -26,6 +28,7 @@ else
   printf '#!/bin/sh\nexit 101\n' >"$policy"
   chmod 755 "$policy"
 fi
+
 apt=(apt-get -qq -o Acquire::Retries=3 -o DPkg::Lock::Timeout=120)
 "${apt[@]}" update || true
 "${apt[@]}" install -y --no-install-recommends "${missing[@]}" >/dev/null || echo "bench: ${missing[*]} could not be installed" >&2

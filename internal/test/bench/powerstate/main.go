@@ -1,6 +1,5 @@
-// Command powerstate does with package ipmi what `ipmipower --stat` does: it logs in to all BMCs at
-// once, prints their power states, and ends. It links nothing else, so its start costs what the
-// start of a user's program costs.
+// Command powerstate is the equivalent of `ipmipower --stat`: it logs in to all BMCs at once, and
+// prints their power states. It links only package ipmi, so its startup time is realistic.
 package main
 
 import (
@@ -31,7 +30,9 @@ func main() {
 	flag.StringVar(&l.password, "p", "", "password")
 	suite := flag.Int("I", 17, "cipher suite")
 	flag.Parse()
-	if err := printStates(ipmi.New(ipmi.Config{Credentials: l, CipherSuites: []int{*suite}}), flag.Args()); err != nil {
+
+	ctl := ipmi.New(ipmi.Config{Credentials: l, CipherSuites: []int{*suite}})
+	if err := printStates(ctl, flag.Args()); err != nil {
 		log.Fatal(err)
 	}
 }
@@ -39,6 +40,7 @@ func main() {
 func printStates(ctl power.Controller, hosts []string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
+
 	errs := make([]error, len(hosts))
 	var wg sync.WaitGroup
 	for i, host := range hosts {

@@ -1,6 +1,6 @@
-// Command s3backup backs up files from an SSH server into an S3 store, verifies that, and tells
-// what it needed: in a process of its own, so that its memory is seen apart. It reads its orders
-// from standard input, and responds on standard output.
+// Command s3backup backs up files from an SSH server to an S3 store, and verifies the backup. It is
+// a separate process, so that its memory can be measured. It reads a JSON request from standard
+// input, and prints its measurements as JSON.
 package main
 
 import (
@@ -25,7 +25,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/sshrun"
 )
 
-// request are what standard input holds, as JSON.
+// request describes the source and the destination of the backup.
 type request struct {
 	Addr, Dir, Path, Cipher        string // Dir has the key and known_hosts; Path is backed up, relative to /
 	Endpoint, Bucket, User, Secret string
@@ -36,7 +36,7 @@ func (r request) Credential(context.Context, string) (lifecycle.Credential, erro
 	return lifecycle.Credential{Username: r.User, Password: lifecycle.NewSecret(r.Secret)}, nil
 }
 
-// result is what standard output gets.
+// result holds the measurements.
 type result struct {
 	Bytes               int64   // of the plain tar
 	Put                 float64 // seconds that the same files take into the store alone
@@ -53,7 +53,6 @@ func main() {
 	}
 }
 
-// runBenchmarkFromStdin reads the orders, and responds.
 func runBenchmarkFromStdin(profile string) error {
 	if profile != "" {
 		f, err := os.Create(profile)
@@ -65,55 +64,63 @@ func runBenchmarkFromStdin(profile string) error {
 		}
 		defer pprof.StopCPUProfile()
 	}
-	var o request
-	if err := json.NewDecoder(os.Stdin).Decode(&o); err != nil {
+
+	var req request
+	if err := json.NewDecoder(os.Stdin).Decode(&req); err != nil {
 		return err
 	}
-	a, err := measureBackup(o)
+
+	res, err := measureBackup(req)
 	if err != nil {
 		return err
 	}
-	return json.NewEncoder(os.Stdout).Encode(a)
+	return json.NewEncoder(os.Stdout).Encode(res)
 }
 
 // measureBackup takes the backup through the node's own script, as ncn.Backup does.
-func measureBackup(o request) (a result, err error) {
+func measureBackup(req request) (res result, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
 	defer cancel()
+
 	runner := sshrun.New(sshrun.Config{
-		KeyFile: o.Dir + "/id", KnownHosts: o.Dir + "/known_hosts", Ciphers: []string{o.Cipher},
+		KeyFile: req.Dir + "/id", KnownHosts: req.Dir + "/known_hosts", Ciphers: []string{req.Cipher},
 	})
 	defer func() { err = errors.Join(err, runner.Close()) }()
 	store := s3store.New(s3store.Config{
-		Endpoint: o.Endpoint, Bucket: o.Bucket, PathStyle: true, PlainHTTP: true, Credentials: o,
+		Endpoint: req.Endpoint, Bucket: req.Bucket, PathStyle: true, PlainHTTP: true, Credentials: req,
 	})
+
 	idle := cores.BusySeconds()
-	put, err := measureDirectUpload(ctx, store, "/"+o.Path)
+	put, err := measureDirectUpload(ctx, store, "/"+req.Path)
 	if err != nil {
-		return a, err
+		return res, err
 	}
+
 	began, busy := time.Now(), cores.BusySeconds()
 	info := backup.Info{Host: "ncn-w001", Run: fmt.Sprintf("bench-%d", os.Getpid()), Created: began}
 	prefix := backup.Prefix(info.Host, began, info.Run)
-	m, err := backup.Create(ctx, store, prefix, info, func(ctx context.Context, tar io.Writer) ([]string, error) {
-		_, err := runner.Run(ctx, lifecycle.Node{Name: info.Host, Addr: o.Addr}, lifecycle.Command{
-			Name: "ncn.backup", Script: ncn.Scripts()["ncn.backup"], Args: []string{"1", o.Path}, Stdout: tar,
+	writeTar := func(ctx context.Context, tar io.Writer) ([]string, error) {
+		_, err := runner.Run(ctx, lifecycle.Node{Name: info.Host, Addr: req.Addr}, lifecycle.Command{
+			Name: "ncn.backup", Script: ncn.Scripts()["ncn.backup"], Args: []string{"1", req.Path}, Stdout: tar,
 		})
 		return nil, err
-	})
-	if err != nil {
-		return a, err
 	}
+	manifest, err := backup.Create(ctx, store, prefix, info, writeTar)
+	if err != nil {
+		return res, err
+	}
+
 	created, worked := time.Now(), cores.BusySeconds()
 	if _, err := backup.Verify(ctx, store, prefix); err != nil {
-		return a, err
+		return res, err
 	}
-	a = result{
-		Bytes: m.Bytes, Put: put, PutWork: busy - idle, StreamWork: worked - busy,
+
+	res = result{
+		Bytes: manifest.Bytes, Put: put, PutWork: busy - idle, StreamWork: worked - busy,
 		Stream: created.Sub(began).Seconds(), ReadBack: time.Since(created).Seconds(),
 	}
-	a.PeakMiB, err = peakRSS()
-	return a, errors.Join(err, backup.Remove(ctx, store, prefix))
+	res.PeakMiB, err = peakRSS()
+	return res, errors.Join(err, backup.Remove(ctx, store, prefix))
 }
 
 // measureDirectUpload stores the files of a directory as one object, and returns how long that
@@ -123,6 +130,7 @@ func measureDirectUpload(ctx context.Context, store backup.Store, dir string) (s
 	if err != nil {
 		return 0, err
 	}
+
 	var files []io.Reader
 	for _, name := range names {
 		f, err := os.Open(name)
@@ -132,6 +140,7 @@ func measureDirectUpload(ctx context.Context, store backup.Store, dir string) (s
 		defer f.Close()
 		files = append(files, f)
 	}
+
 	key := fmt.Sprintf("alone/%d", os.Getpid())
 	began := time.Now()
 	err = store.Put(ctx, key, io.MultiReader(files...))
@@ -139,12 +148,13 @@ func measureDirectUpload(ctx context.Context, store backup.Store, dir string) (s
 	return seconds, errors.Join(err, store.Delete(ctx, key))
 }
 
-// peakRSS is the most memory that this process ever had, in MiB (proc_pid_status(5), VmHWM).
+// peakRSS returns this process's peak memory in MiB (VmHWM in proc_pid_status(5)).
 func peakRSS() (float64, error) {
 	status, err := os.ReadFile("/proc/self/status")
 	if err != nil {
 		return 0, err
 	}
+
 	var kib float64
 	_, rest, _ := strings.Cut(string(status), "VmHWM:")
 	_, err = fmt.Sscan(rest, &kib)
