@@ -41,23 +41,23 @@ const (
 	sweeps      = 25 // in each round
 )
 
-// bmcList is what the process that serves says, and the one that sweeps is told.
+// bmcList holds the addresses that the server process prints and the client process reads.
 type bmcList struct {
 	IPMI    []string          // addresses
 	Redfish map[string]string // address to the fingerprint of the certificate
 }
 
-// swept is what a client measured, in milliseconds.
-type swept struct{ IPMI, Redfish []float64 }
+// sweepTimes holds the duration of each sweep, in milliseconds.
+type sweepTimes struct{ IPMI, Redfish []float64 }
 
-// bmcHost is an address of loopback for each BMC, as in life: their ports are all the same.
+// bmcHost returns a separate loopback address for each BMC, so that all can use the same port.
 func bmcHost(i int) string { return fmt.Sprintf("127.0.9.%d", i+1) }
 
 // serveBMCs serves BMCs whose machines are on, until standard input ends.
 func serveBMCs() error {
 	list := bmcList{Redfish: map[string]string{}}
 	machine := &powertest.Machine{Initial: power.On}
-	var certificate *redfishserver.Server
+	var previous *redfishserver.Server
 	for i := range bmcs {
 		bmc := power.BMC{Name: fmt.Sprintf("x3000c0s%db0", i)}
 		srv, err := fakebmc.Serve(fakebmc.Config{
@@ -69,20 +69,22 @@ func serveBMCs() error {
 		}
 		defer srv.Close()
 		list.IPMI = append(list.IPMI, srv.Addr())
+
 		config := redfishserver.Config{
 			BMC: bmc, Backend: machine, Username: bmcUser, Password: lifecycle.NewSecret(bmcPassword),
 		}
-		if certificate != nil {
-			config.Certificate = certificate.Certificate() // making 200 takes longer than all sweeps
+		if previous != nil {
+			config.Certificate = previous.Certificate() // making 200 takes longer than all sweeps
 		}
 		rf, err := redfishserver.Serve(config)
 		if err != nil {
 			return err
 		}
 		defer rf.Close()
-		certificate = rf
+		previous = rf
 		list.Redfish[rf.Addr()] = rf.Fingerprint()
 	}
+
 	if err := json.NewEncoder(os.Stdout).Encode(list); err != nil {
 		return err
 	}
@@ -90,19 +92,20 @@ func serveBMCs() error {
 	return nil
 }
 
-// bmcLogin is Credentials with one fixed result.
+// bmcLogin implements [lifecycle.Credentials] with one credential for all BMCs.
 type bmcLogin struct{}
 
 func (bmcLogin) Credential(context.Context, string) (lifecycle.Credential, error) {
 	return lifecycle.Credential{Username: bmcUser, Password: lifecycle.NewSecret(bmcPassword)}, nil
 }
 
-// sweepPowerStates asks all BMCs for their state at once, and prints how long each time took.
+// sweepPowerStates repeatedly queries all BMCs at once, and prints the duration of each sweep.
 func sweepPowerStates() error {
 	var list bmcList
 	if err := json.NewDecoder(os.Stdin).Decode(&list); err != nil {
 		return err
 	}
+
 	if *profile != "" {
 		f, err := os.Create(*profile)
 		if err != nil {
@@ -114,27 +117,34 @@ func sweepPowerStates() error {
 		}
 		defer pprof.StopCPUProfile()
 	}
-	var got swept
+
+	var got sweepTimes
 	var err error
-	if got.IPMI, err = timeSweeps(ipmi.New(ipmi.Config{Credentials: bmcLogin{}, CipherSuites: []int{bmcSuite}}),
-		list.IPMI); err != nil {
+	ipmiClient := ipmi.New(ipmi.Config{Credentials: bmcLogin{}, CipherSuites: []int{bmcSuite}})
+	got.IPMI, err = timeSweeps(ipmiClient, list.IPMI)
+	if err != nil {
 		return err
 	}
-	pins, hosts := map[string][]string{}, []string{}
+
+	pins := map[string][]string{}
+	hosts := []string{}
 	for host, pin := range list.Redfish {
-		pins[host], hosts = []string{pin}, append(hosts, host)
+		pins[host] = []string{pin}
+		hosts = append(hosts, host)
 	}
 	ctl := redfish.New(redfish.Config{Credentials: bmcLogin{}, Pins: pins})
 	got.Redfish, err = timeSweeps(ctl, hosts)
 	if err := errors.Join(err, ctl.Close()); err != nil {
 		return err
 	}
+
 	return json.NewEncoder(os.Stdout).Encode(got)
 }
 
 func timeSweeps(ctl power.Controller, hosts []string) (ms []float64, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
+
 	for range sweeps {
 		errs := make([]error, len(hosts))
 		var wg sync.WaitGroup
@@ -149,6 +159,7 @@ func timeSweeps(ctl power.Controller, hosts []string) (ms []float64, err error) 
 			})
 		}
 		wg.Wait()
+
 		ms = append(ms, time.Since(began).Seconds()*1000)
 		if err := errors.Join(errs...); err != nil {
 			return nil, err
@@ -164,6 +175,7 @@ func TestSweep(t *testing.T) {
 	ipmipower, ipmitool := findProgram(t, "ipmipower"), findProgram(t, "ipmitool")
 	powerstate := filepath.Join(t.TempDir(), "powerstate")
 	runProgram(t, nil, "go", "build", "-o", powerstate, "./powerstate")
+
 	addrs := startBMCs(t).IPMI
 	var hosts []string
 	for i := range bmcs {
@@ -171,6 +183,7 @@ func TestSweep(t *testing.T) {
 	}
 	suite := fmt.Sprint(bmcSuite)
 	login := []string{"-u", bmcUser, "-p", bmcPassword, "-I", suite}
+
 	for range *rounds {
 		var ours, peer sweepCosts
 		for range sweeps {
@@ -181,6 +194,7 @@ func TestSweep(t *testing.T) {
 		var tool sweepCosts
 		tool.measure(t, strings.Join(hosts, "\n"), "xargs", "-P32", "-I{}", ipmitool, "-I", "lanplus", "-H", "{}",
 			"-p", ipmiPort, "-U", bmcUser, "-P", bmcPassword, "-C", suite, "power", "status")
+
 		t.Logf("sweep of %d BMCs: powerstate %v; ipmipower %v; ipmitool %v", bmcs, ours, peer, tool)
 		t.Logf("sweep of %d BMCs: %.2f times the duration of ipmipower, %.2f times its CPU; load %s", bmcs,
 			medianOf(ours.wall)/medianOf(peer.wall), medianOf(ours.cpu)/medianOf(peer.cpu), readLoadAverage())
@@ -195,9 +209,11 @@ func (c *sweepCosts) measure(t *testing.T, stdin, name string, args ...string) {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), name, args...)
 	cmd.Stdin = strings.NewReader(stdin)
+
 	began := time.Now()
 	out, err := cmd.CombinedOutput()
 	c.wall = append(c.wall, time.Since(began).Seconds()*1000)
+
 	require.NoError(t, err, "%s", out)
 	require.Equal(t, bmcs, strings.Count(string(out), " on\n"), "%s", out)
 	c.cpu = append(c.cpu, (cmd.ProcessState.UserTime()+cmd.ProcessState.SystemTime()).Seconds()*1000)
@@ -212,7 +228,7 @@ func TestRepeatedSweep(t *testing.T) {
 	list, err := json.Marshal(startBMCs(t))
 	require.NoError(t, err)
 	for range *rounds {
-		var got swept
+		var got sweepTimes
 		out := runProgram(t, bytes.NewReader(list), os.Args[0], "-bench.role=sweep", "-bench.profile="+*profile)
 		require.NoError(t, json.Unmarshal(out, &got))
 		t.Logf("sweep of %d BMCs by a running process: IPMI %.0f ms; Redfish %.0f ms, and %.0f ms the first time",
@@ -228,18 +244,19 @@ func startBMCs(t *testing.T) (list bmcList) {
 	require.NoError(t, err)
 	stdout, err := server.StdoutPipe()
 	require.NoError(t, err)
+
 	require.NoError(t, server.Start())
 	t.Cleanup(func() {
 		require.NoError(t, stdin.Close())
 		require.NoError(t, server.Wait())
 	})
+
 	require.NoError(t, json.NewDecoder(stdout).Decode(&list))
 	require.Len(t, list.IPMI, bmcs)
 	return list
 }
 
-// findProgram returns the path of a program that internal/test/itest/install.sh installs; without
-// it the test is skipped by its name.
+// findProgram returns the path of a program, or skips the test if it is not installed.
 func findProgram(t *testing.T, name string) string {
 	t.Helper()
 	for _, dir := range []string{"", "/usr/sbin/", "/sbin/"} {
@@ -255,10 +272,10 @@ func findProgram(t *testing.T, name string) string {
 func runProgram(t *testing.T, stdin io.Reader, name string, args ...string) []byte {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), name, args...)
-	var problems bytes.Buffer
-	cmd.Stdin, cmd.Stderr = stdin, &problems
+	var stderr bytes.Buffer
+	cmd.Stdin, cmd.Stderr = stdin, &stderr
 	out, err := cmd.Output()
-	require.NoError(t, err, "%s%s", out, &problems)
+	require.NoError(t, err, "%s%s", out, &stderr)
 	return out
 }
 
@@ -267,7 +284,7 @@ func medianOf(all []float64) float64 {
 	return sorted[len(sorted)/2]
 }
 
-// readLoadAverage is how many processes wanted a processor in the last minute.
+// readLoadAverage returns the one-minute load average.
 func readLoadAverage() string {
 	text, _ := os.ReadFile("/proc/loadavg")
 	first, _, _ := strings.Cut(string(text), " ")

@@ -33,8 +33,7 @@ import (
 	"github.com/ncnkit/lifecycle/kube/kubeclient"
 )
 
-// The roles that the test binary plays in processes of its own, so that the memory of each is seen
-// apart.
+// The test binary also runs as a separate server or client process, to measure each one's memory.
 var (
 	role       = flag.String("bench.role", "", "what this process is: serve, ours, peer; serve-bmcs, sweep")
 	nodes      = flag.Int("bench.nodes", 1, "how many nodes")
@@ -67,14 +66,14 @@ func TestMain(m *testing.M) {
 	}
 }
 
-// serveCluster serves a cluster whose nodes have pods, until standard input ends. Three more nodes
-// take the pods that come again.
-func serveCluster() error {
-	w := fakes.New(fakes.Layout{Workers: *nodes + 3, EvictTime: evictTime, Pace: 100})
-	k := w.Kubernetes()
+// newBenchCluster returns nodes with pods to drain, and three spare nodes for replacement pods.
+func newBenchCluster() *fakes.Cluster {
+	cluster := fakes.New(fakes.Layout{Workers: *nodes + 3, EvictTime: evictTime, Pace: 100})
+	k := cluster.Kubernetes()
 	for _, budget := range []string{"cray-bss", "cray-bos-etcd"} { // they would measure only the intervals of retries
 		k.RemoveBudget("services", budget)
 	}
+
 	for n := range *nodes {
 		for p := range *pods {
 			k.AddPod(kube.Pod{
@@ -88,9 +87,14 @@ func serveCluster() error {
 	for _, p := range k.Pods() {
 		k.SetPodStopTime(p.Ref(), *podEnd)
 	}
+	return cluster
+}
+
+// serveCluster serves the Kubernetes API until standard input ends, and counts the requests.
+func serveCluster() error {
 	var mu sync.Mutex
 	calls := map[string]int{}
-	api := fakekube.New(fakekube.Config{Cluster: w, Token: lifecycle.NewSecret("bench")})
+	api := fakekube.New(fakekube.Config{Cluster: newBenchCluster(), Token: lifecycle.NewSecret("bench")})
 	srv := httptest.NewUnstartedServer(http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/bench/calls" {
 			mu.Lock()
@@ -98,6 +102,7 @@ func serveCluster() error {
 			_ = json.NewEncoder(rw).Encode(calls)
 			return
 		}
+
 		mu.Lock()
 		calls["all"]++
 		calls[callName(r)]++
@@ -107,6 +112,7 @@ func serveCluster() error {
 	srv.EnableHTTP2 = true // as the real one
 	srv.StartTLS()
 	defer srv.CloseClientConnections()
+
 	config := fakekube.Kubeconfig(srv.URL, lifecycle.NewSecret("bench"), srv.Certificate())
 	if err := os.WriteFile(*kubeconfig, config, 0o600); err != nil {
 		return err
@@ -118,7 +124,7 @@ func serveCluster() error {
 
 func nodeName(n int) string { return fmt.Sprintf("ncn-w%03d", n+1) }
 
-// callName is what a request does: "GET pods", "POST eviction".
+// callName classifies a request, for example as "GET pods" or "POST eviction".
 func callName(r *http.Request) string {
 	parts := strings.Split(strings.Trim(r.URL.Path, "/"), "/")
 	last := parts[len(parts)-1]
@@ -145,36 +151,39 @@ func runDrainClient(role string) error {
 	if err != nil {
 		return err
 	}
+
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
 	defer cancel()
-	one := newOurDrain(clientset)
+	drainNode := newOurDrain(clientset)
 	if role == "peer" {
-		one = newKubectlDrain(clientset)
+		drainNode = newKubectlDrain(clientset)
 	}
+
 	errs := make([]error, *nodes)
 	var wg sync.WaitGroup
 	began := time.Now()
 	for n := range *nodes {
-		wg.Go(func() { errs[n] = one(ctx, nodeName(n)) })
+		wg.Go(func() { errs[n] = drainNode(ctx, nodeName(n)) })
 	}
 	wg.Wait()
 	took := time.Since(began)
+
 	for _, err := range errs {
 		if err != nil {
 			return err
 		}
 	}
-	return json.NewEncoder(os.Stdout).Encode(figure{Seconds: took.Seconds(), PeakMiB: peakRSS()})
+	return json.NewEncoder(os.Stdout).Encode(measurement{Seconds: took.Seconds(), PeakMiB: peakRSS()})
 }
 
-// figure is what one client measured.
-type figure struct {
+// measurement is the result of one client process.
+type measurement struct {
 	Seconds float64
 	PeakMiB float64
 	Calls   map[string]int
 }
 
-// peakRSS is the most memory that this process ever had (proc_pid_status(5), VmHWM).
+// peakRSS returns this process's peak memory in MiB (VmHWM in proc_pid_status(5)).
 func peakRSS() float64 {
 	text, _ := os.ReadFile("/proc/self/status")
 	for line := range strings.Lines(string(text)) {
@@ -199,6 +208,7 @@ func newKubectlDrain(clientset kubernetes.Interface) func(context.Context, strin
 			Ctx: ctx, Client: clientset, GracePeriodSeconds: -1, IgnoreAllDaemonSets: true, DeleteEmptyDirData: true,
 			Timeout: 4 * time.Minute, Out: io.Discard, ErrOut: io.Discard,
 		}
+
 		n, err := clientset.CoreV1().Nodes().Get(ctx, node, metav1.GetOptions{})
 		if err != nil {
 			return err
@@ -224,31 +234,43 @@ func (c drainCase) String() string {
 // after the other, each in a process of its own. kubectl polls once a second, so pods that end at
 // once show only that interval. Pods that take seconds are the usual case.
 func TestDrain(t *testing.T) {
-	for _, c := range []drainCase{{1, 100, 5 * time.Second}, {50, 30, 5 * time.Second}, {1, 100, 100 * time.Millisecond}} {
-		got := map[string][]figure{}
-		for range *rounds {
-			for _, role := range []string{"peer", "ours"} {
-				got[role] = append(got[role], measureDrain(t, role, c))
-			}
-		}
-		for _, role := range []string{"peer", "ours"} {
-			slices.SortFunc(got[role], func(a, b figure) int { return int(1e6 * (a.Seconds - b.Seconds)) })
-			var all []string
-			for _, f := range got[role] {
-				all = append(all, fmt.Sprintf("%.2f", f.Seconds))
-			}
-			f := got[role][len(got[role])/2]
-			t.Logf("%v, %s: %s s; %d calls; peak %.0f MiB; %v", c, role,
-				strings.Join(all, " / "), f.Calls["all"], f.PeakMiB, f.Calls)
-		}
-		mid := len(got["peer"]) / 2
-		t.Logf("%v: %.1f times as fast, %.1f times fewer calls", c,
-			got["peer"][mid].Seconds/got["ours"][mid].Seconds,
-			float64(got["peer"][mid].Calls["all"])/float64(got["ours"][mid].Calls["all"]))
+	tests := []drainCase{
+		{nodes: 1, pods: 100, podEnd: 5 * time.Second},
+		{nodes: 50, pods: 30, podEnd: 5 * time.Second},
+		{nodes: 1, pods: 100, podEnd: 100 * time.Millisecond},
+	}
+	for _, c := range tests {
+		t.Run(fmt.Sprintf("%dx%d in %v", c.nodes, c.pods, c.podEnd), func(t *testing.T) { compareDrains(t, c) })
 	}
 }
 
-func measureDrain(t *testing.T, role string, c drainCase) figure {
+// compareDrains measures both clients in alternation, and logs their medians.
+func compareDrains(t *testing.T, c drainCase) {
+	got := map[string][]measurement{}
+	for range *rounds {
+		for _, role := range []string{"peer", "ours"} {
+			got[role] = append(got[role], measureDrain(t, role, c))
+		}
+	}
+
+	for _, role := range []string{"peer", "ours"} {
+		slices.SortFunc(got[role], func(a, b measurement) int { return int(1e6 * (a.Seconds - b.Seconds)) })
+		var all []string
+		for _, result := range got[role] {
+			all = append(all, fmt.Sprintf("%.2f", result.Seconds))
+		}
+		result := got[role][len(got[role])/2]
+		t.Logf("%v, %s: %s s; %d calls; peak %.0f MiB; %v", c, role,
+			strings.Join(all, " / "), result.Calls["all"], result.PeakMiB, result.Calls)
+	}
+
+	mid := len(got["peer"]) / 2
+	t.Logf("%v: %.1f times as fast, %.1f times fewer calls", c,
+		got["peer"][mid].Seconds/got["ours"][mid].Seconds,
+		float64(got["peer"][mid].Calls["all"])/float64(got["ours"][mid].Calls["all"]))
+}
+
+func measureDrain(t *testing.T, role string, c drainCase) measurement {
 	self, err := os.Executable()
 	require.NoError(t, err)
 	config := filepath.Join(t.TempDir(), "kubeconfig")
@@ -256,6 +278,7 @@ func measureDrain(t *testing.T, role string, c drainCase) figure {
 		"-bench.nodes=" + strconv.Itoa(c.nodes), "-bench.pods=" + strconv.Itoa(c.pods),
 		"-bench.podend=" + c.podEnd.String(), "-bench.kubeconfig=" + config,
 	}
+
 	server := exec.CommandContext(t.Context(), self, append([]string{"-bench.role=serve"}, size...)...)
 	server.Stderr = os.Stderr
 	stdin, err := server.StdinPipe()
@@ -268,14 +291,14 @@ func measureDrain(t *testing.T, role string, c drainCase) figure {
 
 	out, err := exec.CommandContext(t.Context(), self, append([]string{"-bench.role=" + role}, size...)...).Output()
 	require.NoError(t, err, "%s", out)
-	var f figure
-	require.NoError(t, json.Unmarshal(out, &f))
-	f.Calls = callsOf(t, config)
+	var result measurement
+	require.NoError(t, json.Unmarshal(out, &result))
+	result.Calls = callsOf(t, config)
 	require.Zero(t, countPods(t, config), "pods of the benchmark that are still there")
 
 	require.NoError(t, stdin.Close())
 	require.NoError(t, server.Wait())
-	return f
+	return result
 }
 
 func clientsetOf(t *testing.T, config string) *kubernetes.Clientset {

@@ -33,14 +33,14 @@ const (
 	s3Secret    = "bench-secret"
 )
 
-// backupOrders is what the process that backs up is told; see s3backup.
-type backupOrders struct {
+// backupRequest is the input of the command s3backup.
+type backupRequest struct {
 	Addr, Dir, Path, Cipher        string
 	Endpoint, Bucket, User, Secret string
 }
 
-// backedUp is what it measured.
-type backedUp struct {
+// backupResult is the output of the command s3backup.
+type backupResult struct {
 	Bytes               int64
 	Put                 float64 // seconds, of the same files into the store alone
 	PutWork, StreamWork float64 // seconds of all cores, for all programs
@@ -64,59 +64,68 @@ func TestBackup(t *testing.T) {
 	if _, err := exec.LookPath("rclone"); err != nil {
 		t.Skip("rclone is not installed: bash internal/test/bench/install.sh")
 	}
+
 	t.Setenv("AWS_CA_BUNDLE", "") // rclone refuses it
 	dir := t.TempDir()
 	addr, sshd := startSSHD(t, dir)
 	endpoint, gateway := startGateway(t)
-	orders := backupOrders{
+	request := backupRequest{
 		Dir: dir, Path: strings.TrimPrefix(createTestFiles(t), "/"), Cipher: sshCipher,
 		Endpoint: endpoint, Bucket: s3Bucket, User: s3User, Secret: s3Secret,
 	}
 	client := filepath.Join(t.TempDir(), "s3backup")
 	runProgram(t, nil, "go", "build", "-o", client, "./s3backup")
-	slow := slowLink(t, addr, 50e6)
+
+	slow := slowLink(t, addr, 400e6/8)
 	known, err := os.ReadFile(dir + "/known_hosts")
 	require.NoError(t, err)
 	_, port, _ := net.SplitHostPort(addr)
 	_, slowPort, _ := net.SplitHostPort(slow)
 	require.NoError(t, os.WriteFile(dir+"/known_hosts",
 		append(known, strings.Replace(string(known), port, slowPort, 1)...), 0o600))
-	orders.Addr = slow
-	compareBackups(t, "400 Mbit/s", client, orders)
-	orders.Addr = addr
-	compareBackups(t, "shared cores", client, orders)
+
+	request.Addr = slow
+	compareBackups(t, "400 Mbit/s", client, request)
+
+	request.Addr = addr
+	compareBackups(t, "shared cores", client, request)
+
 	t.Run("half a core each", func(t *testing.T) {
 		for _, pid := range []int{sshd, gateway, os.Getpid()} {
 			limitToHalfACore(t, pid)
 		}
-		compareBackups(t, "half a core each", client, orders)
+		compareBackups(t, "half a core each", client, request)
 	})
 }
 
-func compareBackups(t *testing.T, setting, client string, orders backupOrders) {
+func compareBackups(t *testing.T, setting, client string, request backupRequest) {
 	t.Helper()
-	text, err := json.Marshal(orders)
+	text, err := json.Marshal(request)
 	require.NoError(t, err)
-	_, port, _ := net.SplitHostPort(orders.Addr)
+
+	_, port, _ := net.SplitHostPort(request.Addr)
 	tar := fmt.Sprintf("ssh -F none -c %s -i %[2]s/id -o IdentitiesOnly=yes -o UserKnownHostsFile=%[2]s/known_hosts "+
 		"-o StrictHostKeyChecking=yes "+
 		"-o BatchMode=yes -p %s root@127.0.0.1 tar --create --file=- --directory=/ --numeric-owner "+
 		"--blocking-factor=128 --sort=name -- %s",
-		sshCipher, orders.Dir, port, orders.Path)
+		sshCipher, request.Dir, port, request.Path)
 	// Without the option, rclone waits a second before each part, for a response that this gateway
 	// does not send.
 	const rclone = "rclone --config= --expect-continue-timeout=0"
 	object := fmt.Sprintf(
 		`':s3,provider=Other,region=us-east-1,access_key_id=%s,secret_access_key=%s,endpoint="%s":%s/tar'`,
-		orders.User, orders.Secret, orders.Endpoint, peerBucket)
+		request.User, request.Secret, request.Endpoint, peerBucket)
+
 	for range *rounds {
 		from, fromWork := timeShell(t, tar+" >/dev/null")
 		peer, peerWork := timeShell(t, tar+" | "+rclone+" rcat "+object)
-		// or the kernel writes the object to disk during the next measurement
+		// Otherwise the kernel would write the object to disk during the next measurement.
 		timeShell(t, rclone+" deletefile "+object)
-		var ours backedUp
+
+		var ours backupResult
 		require.NoError(t, json.Unmarshal(runProgram(t, bytes.NewBuffer(text), client, "-profile="+*profile), &ours))
 		require.Greater(t, ours.Bytes, int64(backupFiles*64*mib))
+
 		t.Logf("backup of 1 GiB, %s: %.2f s, %.2f of the speed of the slower pipe (ssh and tar %.2f s, "+
 			"s3store %.2f s), "+
 			"%.2f of ssh into rclone (%.2f s); read back in %.2f s; peak %.0f MiB; load %s",
@@ -138,6 +147,7 @@ func limitToHalfACore(t *testing.T, pid int) {
 	if own == nil {
 		t.Skip("SKIPPED half a core each: this machine has no cpu controller of cgroups version 1")
 	}
+
 	parent := filepath.Join("/sys/fs/cgroup/cpu", own[1])
 	group, err := os.MkdirTemp(parent, "bench-")
 	if err != nil {
@@ -149,13 +159,13 @@ func limitToHalfACore(t *testing.T, pid int) {
 		require.Eventually(t, func() bool { return os.Remove(group) == nil }, 10*time.Second, 10*time.Millisecond,
 			"%s is still in use", group)
 	})
+
 	set(group+"/cpu.cfs_period_us", 20_000)
 	set(group+"/cpu.cfs_quota_us", 10_000)
 	set(group+"/cgroup.procs", pid)
 }
 
-// timeShell runs a command of the shell, and returns how many seconds it took, and how many of all
-// cores, for all programs.
+// timeShell runs a shell command, and returns its duration and the whole machine's CPU time.
 func timeShell(t *testing.T, command string) (seconds, work float64) {
 	t.Helper()
 	began, busy := time.Now(), cores.BusySeconds()
@@ -163,13 +173,13 @@ func timeShell(t *testing.T, command string) (seconds, work float64) {
 	return time.Since(began).Seconds(), cores.BusySeconds() - busy
 }
 
-// slowLink returns an address that leads to addr, over a link that carries so many bytes a second
-// to the client.
+// slowLink starts a proxy for addr that limits downloads to rate bytes per second.
 func slowLink(t *testing.T, addr string, rate float64) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = l.Close() })
+
 	go func() {
 		for {
 			client, err := l.Accept()
@@ -181,43 +191,50 @@ func slowLink(t *testing.T, addr string, rate float64) string {
 				_ = client.Close()
 				continue
 			}
+
 			go func() { _, _ = io.Copy(server, client); _ = server.Close() }()
 			go func() {
 				defer client.Close()
-				buffer := make([]byte, 256<<10)
-				for next := time.Now(); ; {
-					n, err := server.Read(buffer)
-					if _, failed := client.Write(buffer[:n]); err != nil || failed != nil {
-						return
-					}
-					next = next.Add(time.Duration(float64(n) / rate * 1e9))
-					if late := time.Since(next); late > 50*time.Millisecond { // an idle link saves nothing up
-						next = next.Add(late)
-					}
-					time.Sleep(time.Until(next))
-				}
+				copyAtRate(client, server, rate)
 			}()
 		}
 	}()
 	return l.Addr().String()
 }
 
-// createTestFiles makes the files, and returns their directory.
+// copyAtRate copies rate bytes per second until either side fails.
+func copyAtRate(dst io.Writer, src io.Reader, rate float64) {
+	buffer := make([]byte, 256<<10)
+	for next := time.Now(); ; {
+		n, readErr := src.Read(buffer)
+		_, writeErr := dst.Write(buffer[:n])
+		if readErr != nil || writeErr != nil {
+			return
+		}
+
+		next = next.Add(time.Duration(float64(n) / rate * 1e9))
+		if late := time.Since(next); late > 50*time.Millisecond { // idle time does not allow a burst
+			next = next.Add(late)
+		}
+		time.Sleep(time.Until(next))
+	}
+}
+
+// createTestFiles writes 1 GiB of random files, and returns their directory.
 func createTestFiles(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
-	chance := mathrand.NewChaCha8([32]byte{1})
+	random := mathrand.NewChaCha8([32]byte{1})
 	for i := range backupFiles {
 		f, err := os.Create(filepath.Join(dir, fmt.Sprintf("file-%02d", i)))
 		require.NoError(t, err)
-		_, err = io.CopyN(f, chance, 64*mib)
+		_, err = io.CopyN(f, random, 64*mib)
 		require.NoError(t, errors.Join(err, f.Close()))
 	}
 	return dir
 }
 
-// startSSHD starts Debian's server on a port of its own, which lets root in with the key that it
-// leaves in dir.
+// startSSHD starts OpenSSH on a free port, and writes root's key and known_hosts to dir.
 func startSSHD(t *testing.T, dir string) (addr string, pid int) {
 	t.Helper()
 	sshd := findProgram(t, "sshd")
@@ -226,6 +243,7 @@ func startSSHD(t *testing.T, dir string) (addr string, pid int) {
 	for _, name := range []string{"id", "host"} {
 		runProgram(t, nil, findProgram(t, "ssh-keygen"), "-q", "-t", "ed25519", "-N", "", "-f", dir+"/"+name)
 	}
+
 	addr = freeAddr(t)
 	_, port, _ := net.SplitHostPort(addr)
 	write := func(name, text string) { require.NoError(t, os.WriteFile(dir+"/"+name, []byte(text), 0o600)) }
@@ -234,6 +252,7 @@ func startSSHD(t *testing.T, dir string) (addr string, pid int) {
 		require.NoError(t, err)
 		return string(text)
 	}
+
 	write("authorized_keys", public("id"))
 	write("known_hosts", "[127.0.0.1]:"+port+" "+public("host"))
 	write("config", "ListenAddress "+addr+"\nHostKey "+dir+"/host\nAuthorizedKeysFile "+dir+`/authorized_keys
@@ -246,6 +265,7 @@ PasswordAuthentication no
 KbdInteractiveAuthentication no
 PermitUserRC no
 SetEnv HOME=`+dir+"\n")
+
 	return addr, serveUntilEnd(t, addr, sshd, "-D", "-e", "-f", dir+"/config")
 }
 
@@ -255,9 +275,11 @@ func startGateway(t *testing.T) (url string, pid int) {
 	t.Helper()
 	cache, err := os.UserCacheDir()
 	require.NoError(t, err)
-	gateway, dir, addr := findProgram(t, filepath.Join(cache, "ncnkit-lifecycle", "versitygw-1.8.0")),
-		t.TempDir(), freeAddr(t)
+	gateway := findProgram(t, filepath.Join(cache, "ncnkit-lifecycle", "versitygw-1.8.0"))
+	dir := t.TempDir()
+	addr := freeAddr(t)
 	require.NoError(t, os.MkdirAll(filepath.Join(dir, "data", s3Bucket), 0o700))
+
 	pid = serveUntilEnd(t, addr, gateway, "--port", addr, "--access", s3User, "--secret", s3Secret, "--keep-alive",
 		"--quiet", "posix", filepath.Join(dir, "data"))
 	return "http://" + addr, pid
@@ -275,18 +297,20 @@ func freeAddr(t *testing.T) string {
 func serveUntilEnd(t *testing.T, addr, name string, args ...string) (pid int) {
 	t.Helper()
 	server := exec.Command(name, args...)
-	var said bytes.Buffer
-	server.Stdout, server.Stderr = &said, &said
+	var output bytes.Buffer
+	server.Stdout, server.Stderr = &output, &output
 	require.NoError(t, server.Start())
+
 	t.Cleanup(func() {
 		_ = server.Process.Signal(os.Interrupt)
 		killed := time.AfterFunc(5*time.Second, func() { _ = server.Process.Kill() })
 		_ = server.Wait()
 		killed.Stop()
 		if t.Failed() {
-			t.Logf("%s: %s", name, &said)
+			t.Logf("%s: %s", name, &output)
 		}
 	})
+
 	require.Eventually(t, func() bool {
 		c, err := net.Dial("tcp", addr)
 		if err == nil {

@@ -28,7 +28,7 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv/ignconf"
 )
 
-// The roles that the test binary plays in processes of its own.
+// The test binary also runs as a separate server, load generator or attacker process.
 var (
 	role = flag.String("boot.role", "", "what this process is: ours, bare, load, attack")
 	dir  = flag.String("boot.dir", "", "directory of what is served")
@@ -49,7 +49,7 @@ var (
 const (
 	bodySize = 8 << 10
 	fileSize = 64 << 20
-	wrkTime  = time.Second // short turns, so that what else the machine does hits all servers
+	wrkTime  = time.Second // short turns spread background noise evenly over the servers
 	turns    = 10          // of each round; single turns differ by a fifth
 )
 
@@ -93,6 +93,7 @@ func serveOurs() error {
 	if err != nil {
 		return err
 	}
+
 	cfg := bootsrv.Config{
 		Content: bootsrv.NewDir(*dir), Nodes: index, Ignition: ignconf.New(ignconf.Config{}),
 		Limits: bootsrv.Limits{PerClient: *perClient},
@@ -111,6 +112,7 @@ func serveOurs() error {
 	}
 	s := bootsrv.New(cfg)
 	defer s.Close(context.Background())
+
 	began := time.Now()
 	for _, n := range list { // fills the cache
 		w := httptest.NewRecorder()
@@ -119,17 +121,17 @@ func serveOurs() error {
 			return fmt.Errorf("%s: status %d", n.Name, w.Code)
 		}
 	}
+
 	return serveUntilEOF(s.HTTPServer(""), fmt.Sprintf("warm after %.1f s", time.Since(began).Seconds()))
 }
 
-// serveBare writes the same bytes with the same headers behind the same limits of net/http, and
-// does nothing else.
+// serveBare is the baseline: plain net/http with the same limits, replaying bootsrv's responses.
 func serveBare() error {
-	type ready struct {
+	type response struct {
 		header http.Header
 		body   []byte
 	}
-	all := map[string]ready{}
+	all := map[string]response{}
 	for i := range *asked {
 		path := "/ignition/" + nodeUID(i)
 		resp, err := http.Get("http://" + *addr + path)
@@ -142,22 +144,25 @@ func serveBare() error {
 			return errors.Join(fmt.Errorf("%s: %s", path, resp.Status), err)
 		}
 		resp.Header.Del("Date")
-		all[path] = ready{resp.Header, body}
+		all[path] = response{resp.Header, body}
 	}
+
 	handler := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		it, ok := all[r.URL.Path]
+		cached, ok := all[r.URL.Path]
 		if !ok {
 			http.ServeFile(w, r, filepath.Join(*dir, "clientpkgs/tar", filepath.Base(r.URL.Path)))
 			return
 		}
 		header := w.Header()
-		for name, values := range it.header {
+		for name, values := range cached.header {
 			header[name] = values
 		}
-		_, _ = w.Write(it.body)
+		_, _ = w.Write(cached.body)
 	})
+
 	srv := bootsrv.New(bootsrv.Config{}).HTTPServer("")
-	srv.Handler, srv.ConnContext, srv.ConnState = handler, nil, nil
+	srv.Handler = handler
+	srv.ConnContext, srv.ConnState = nil, nil
 	return serveUntilEOF(srv, "")
 }
 
@@ -167,6 +172,7 @@ func serveUntilEOF(srv *http.Server, note string) error {
 	if err != nil {
 		return err
 	}
+
 	go func() { _ = srv.Serve(l) }()
 	fmt.Printf("%s %s\n", l.Addr(), note)
 	_, _ = io.Copy(io.Discard, os.Stdin)
@@ -196,6 +202,7 @@ func startNice(t *testing.T, nice int, args ...string) server {
 	require.NoError(t, err)
 	stdout, err := cmd.StdoutPipe()
 	require.NoError(t, err)
+
 	require.NoError(t, cmd.Start())
 	line, err := bufio.NewReader(stdout).ReadString('\n')
 	require.NoError(t, err)
@@ -207,7 +214,7 @@ func startNice(t *testing.T, nice int, args ...string) server {
 	return server{cmd, at, note}
 }
 
-// peakRSS is the most memory that the server ever had, in MiB (proc_pid_status(5), VmHWM).
+// peakRSS returns the server's peak memory in MiB (VmHWM in proc_pid_status(5)).
 func (s server) peakRSS() float64 {
 	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", s.cmd.Process.Pid))
 	for line := range strings.Lines(string(text)) {
@@ -219,15 +226,16 @@ func (s server) peakRSS() float64 {
 	return 0
 }
 
-// runLoad runs load against the server.
-func (s server) runLoad(t *testing.T, args ...string) loaded {
+// runLoad runs generateLoad against the server, in a separate process.
+func (s server) runLoad(t *testing.T, args ...string) loadResult {
 	t.Helper()
 	self, err := os.Executable()
 	require.NoError(t, err)
 	out, err := exec.CommandContext(t.Context(), self,
 		append([]string{"-boot.role=load", "-boot.addr=" + s.addr}, args...)...).Output()
 	require.NoError(t, err, "%s", out)
-	var l loaded
+
+	var l loadResult
 	require.NoError(t, json.Unmarshal(out, &l))
 	return l
 }
@@ -241,53 +249,28 @@ func writeContent(t *testing.T) string {
 		require.NoError(t, os.MkdirAll(filepath.Dir(path), 0o755))
 		require.NoError(t, os.WriteFile(path, data, 0o644))
 	}
+
 	var files []string
 	for i := range 24 {
 		files = append(files,
 			fmt.Sprintf(`{"path":"/etc/part-%02d.conf","mode":420,"contents":{"source":"data:,%s-%s"}}`,
 				i, "{{.name}}", strings.Repeat("0123456789", 24)))
 	}
-	text := `{"ignition":{"version":"3.4.0"},"storage":{"files":[{"path":"/etc/hostname","mode":420,"contents":{"source":"data:,{{.name}}"}},` +
-		`{"path":"/etc/role","mode":420,"contents":{"source":"data:,{{.attr.role}}"}},` + strings.Join(
-		files,
-		",",
-	) + `]}}`
+	text := `{"ignition":{"version":"3.4.0"},"storage":{"files":[` +
+		`{"path":"/etc/hostname","mode":420,"contents":{"source":"data:,{{.name}}"}},` +
+		`{"path":"/etc/role","mode":420,"contents":{"source":"data:,{{.attr.role}}"}},` +
+		strings.Join(files, ",") + `]}}`
 	write("kickstarts/node.ign.tmpl", []byte(text))
 	write("kickstarts/ks.cfg", []byte("text\nreboot\n"))
+
 	big := make([]byte, fileSize)
 	_, _ = rand.Read(big)
 	write("clientpkgs/tar/big.tar.gz", big)
 	return root
 }
 
-// startNginx serves what ours serves, as files, with the log that is named. ok is false where there
-// is no nginx.
-func startNginx(t *testing.T, from server, root, log string) (s server, ok bool) {
-	path, err := exec.LookPath("nginx")
-	if err != nil {
-		path = "/usr/sbin/nginx"
-		if _, err := os.Stat(path); err != nil {
-			return s, false
-		}
-	}
-	home := t.TempDir()
-	require.NoError(t, os.Chmod(filepath.Dir(home), 0o755))
-	require.NoError(t, os.Chmod(home, 0o755))
-	html := filepath.Join(home, "html")
-	require.NoError(t, os.MkdirAll(filepath.Join(html, "ignition"), 0o755))
-	for i := range *asked {
-		data := getBody(t, "http://"+from.addr+"/ignition/"+nodeUID(i))
-		require.NoError(t, os.WriteFile(filepath.Join(html, "ignition", nodeUID(i)), data, 0o644))
-	}
-	big, err := os.ReadFile(filepath.Join(root, "clientpkgs/tar/big.tar.gz"))
-	require.NoError(t, err)
-	require.NoError(t, os.WriteFile(filepath.Join(html, "big.tar.gz"), big, 0o644))
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(t, err)
-	at := l.Addr().String()
-	require.NoError(t, l.Close())
-	conf := filepath.Join(home, "nginx.conf")
-	require.NoError(t, os.WriteFile(conf, fmt.Appendf(nil, `user root;
+// nginxConfig takes the working directory, the address, the document root and the access log.
+const nginxConfig = `user root;
 worker_processes 2;
 pid %[1]s/nginx.pid;
 error_log %[1]s/error.log;
@@ -306,7 +289,38 @@ http {
   scgi_temp_path %[1]s/scgi;
   server { listen %[2]s; root %[3]s; }
 }
-`, home, at, html, log), 0o644))
+`
+
+// startNginx serves the responses of from as static files. ok is false if nginx is not installed.
+func startNginx(t *testing.T, from server, root, log string) (s server, ok bool) {
+	path, err := exec.LookPath("nginx")
+	if err != nil {
+		path = "/usr/sbin/nginx"
+		if _, err := os.Stat(path); err != nil {
+			return s, false
+		}
+	}
+
+	home := t.TempDir()
+	require.NoError(t, os.Chmod(filepath.Dir(home), 0o755))
+	require.NoError(t, os.Chmod(home, 0o755))
+	html := filepath.Join(home, "html")
+	require.NoError(t, os.MkdirAll(filepath.Join(html, "ignition"), 0o755))
+	for i := range *asked {
+		data := getBody(t, "http://"+from.addr+"/ignition/"+nodeUID(i))
+		require.NoError(t, os.WriteFile(filepath.Join(html, "ignition", nodeUID(i)), data, 0o644))
+	}
+	big, err := os.ReadFile(filepath.Join(root, "clientpkgs/tar/big.tar.gz"))
+	require.NoError(t, err)
+	require.NoError(t, os.WriteFile(filepath.Join(html, "big.tar.gz"), big, 0o644))
+
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	at := l.Addr().String()
+	require.NoError(t, l.Close())
+	conf := filepath.Join(home, "nginx.conf")
+	require.NoError(t, os.WriteFile(conf, fmt.Appendf(nil, nginxConfig, home, at, html, log), 0o644))
+
 	cmd := exec.CommandContext(t.Context(), path, "-p", home, "-c", conf)
 	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }
 	cmd.Stderr = io.Discard
@@ -315,6 +329,7 @@ http {
 		_ = cmd.Process.Signal(os.Interrupt)
 		_ = cmd.Wait()
 	})
+
 	for end := time.Now().Add(10 * time.Second); ; time.Sleep(20 * time.Millisecond) {
 		conn, err := net.Dial("tcp", at)
 		if err == nil {
@@ -331,13 +346,14 @@ func getBody(t *testing.T, url string) []byte {
 	resp, err := http.DefaultClient.Do(req)
 	require.NoError(t, err)
 	defer resp.Body.Close()
+
 	data, err := io.ReadAll(resp.Body)
 	require.NoError(t, err)
 	require.Equal(t, http.StatusOK, resp.StatusCode, "%s: %.200s", url, data)
 	return data
 }
 
-// runWrk returns requests and bytes a second, of random nodes or of one path.
+// runWrk returns requests and bytes per second. An empty path requests the configs of random nodes.
 func (s server) runWrk(t *testing.T, connections int, path string) (requests, bytes float64) {
 	script := filepath.Join(t.TempDir(), "ask.lua")
 	lua := fmt.Sprintf("request = function() return wrk.format('GET', %q) end\n", path)
@@ -349,9 +365,11 @@ func (s server) runWrk(t *testing.T, connections int, path string) (requests, by
 		"s.duration, s.bytes," +
 		" s.errors.status + s.errors.connect + s.errors.read + s.errors.write + s.errors.timeout)) end\n"
 	require.NoError(t, os.WriteFile(script, []byte(lua), 0o600))
+
 	out, err := exec.CommandContext(t.Context(), "wrk", "-t1", "-c"+strconv.Itoa(connections), "-d"+wrkTime.String(),
 		"--timeout", "30s", "-s", script, "http://"+s.addr).CombinedOutput()
 	require.NoError(t, err, "%s", out)
+
 	_, figures, _ := strings.Cut(string(out), "figures ")
 	var n, micro, b, failed float64
 	_, err = fmt.Sscan(figures, &n, &micro, &b, &failed)
@@ -366,6 +384,7 @@ func TestBoot(t *testing.T) {
 	if _, err := exec.LookPath("wrk"); err != nil {
 		t.Skip("wrk is not installed: bash internal/test/bench/install.sh")
 	}
+
 	root := writeContent(t)
 	ours := startServer(t, "-boot.role=ours", "-boot.dir="+root)
 	log := filepath.Join(t.TempDir(), "log")
@@ -376,20 +395,24 @@ func TestBoot(t *testing.T) {
 		t.Skip("nginx is not installed: bash internal/test/bench/install.sh")
 	}
 	logged, _ := startNginx(t, ours, root, log+".nginx")
+
 	var speed float64
 	t.Run("config", func(t *testing.T) {
-		servers, small := []server{ours, bare, plain, audited, logged}, make([][]float64, 5)
+		servers := []server{ours, bare, plain, audited, logged}
+		small := make([][]float64, len(servers))
 		for range turns * *rounds {
 			for i, s := range servers {
 				n, _ := s.runWrk(t, 32, "")
 				small[i] = append(small[i], n)
 			}
 		}
+
 		const what = "8 KiB config of one of 1,000 nodes, 32 connections"
 		logComparison(t, what, "requests/s", []string{"bootsrv", "net/http", "nginx without a log"}, small[:3], 1)
 		logComparison(t, what, "requests/s", []string{"bootsrv with an audit", "nginx with a log"}, small[3:], 1)
 		speed = medianOf(small[0])
 	})
+
 	t.Run("file", func(t *testing.T) {
 		big := make([][]float64, 3)
 		for range turns * *rounds {
@@ -400,8 +423,10 @@ func TestBoot(t *testing.T) {
 			_, b = plain.runWrk(t, 4, "/big.tar.gz")
 			big[2] = append(big[2], b)
 		}
+
 		logComparison(t, "64 MiB file, 4 connections", "MB/s", []string{"bootsrv", "net/http", "nginx"}, big, 1e6)
 	})
+
 	t.Run("open", func(t *testing.T) {
 		if speed == 0 {
 			speed, _ = ours.runWrk(t, 32, "")
@@ -413,15 +438,17 @@ func TestBoot(t *testing.T) {
 				l.PerSecond, l.P50, l.P99)
 		}
 	})
+
 	t.Logf("bootsrv: peak %.0f MiB with 1,000 nodes", ours.peakRSS())
 }
 
-// TestManyNodes has many nodes known.
+// TestManyNodes measures how the number of known nodes affects throughput and memory.
 func TestManyNodes(t *testing.T) {
 	root := writeContent(t)
 	few := startServer(t, "-boot.role=ours", "-boot.dir="+root)
 	lots := startServer(t, "-boot.role=ours", "-boot.dir="+root, "-boot.nodes="+strconv.Itoa(*many))
 	t.Logf("bootsrv: %d nodes: %s", *many, lots.note)
+
 	var speed [3][]float64
 	all := "-boot.nodes=" + strconv.Itoa(*many)
 	for range *rounds {
@@ -429,6 +456,7 @@ func TestManyNodes(t *testing.T) {
 		speed[1] = append(speed[1], lots.runLoad(t, all, "-boot.lasts=4s").PerSecond)
 		speed[2] = append(speed[2], lots.runLoad(t, all, "-boot.asked="+strconv.Itoa(*many)).PerSecond)
 	}
+
 	logComparison(t, "closed loop, 32 connections", "requests/s", []string{
 		"1,000 known", fmt.Sprintf("%d known, 1,000 asking", *many), fmt.Sprintf("all %d once in random order", *many),
 	}, speed[:], 1)
@@ -440,8 +468,7 @@ func medianOf(list []float64) float64 {
 	return list[len(list)/2]
 }
 
-// logComparison logs what was measured, and the median of how the first did in comparison with each
-// other one, turn by turn.
+// logComparison logs each server's figures, and the median ratio of the first server's to them.
 func logComparison(t *testing.T, what, unit string, names []string, figures [][]float64, per float64) {
 	for i, name := range names {
 		var all []string

@@ -16,9 +16,9 @@ import (
 	"time"
 )
 
-// generateLoad asks a server for nodes' configs over kept connections, and prints what it measured:
-// all of them once in random order, or for a time; as fast as responses come (closed loop), or at a
-// rate that does not wait for responses (open loop).
+// generateLoad requests node configs over keep-alive connections, and prints a loadResult. It
+// requests each config once, or runs for -boot.lasts. With -boot.rate it sends at a fixed rate
+// (open loop), and otherwise as fast as the server responds (closed loop).
 func generateLoad() error {
 	l := loader{addr: *addr, nodes: *nodes, asked: *asked, rate: *rate}
 	l.order = rand.New(rand.NewPCG(1, 2)).Perm(l.nodes)[:l.asked]
@@ -31,6 +31,7 @@ func generateLoad() error {
 	if l.rate > 0 {
 		l.total = int64(float64(l.rate) * lasts.Seconds())
 	}
+
 	l.began = time.Now()
 	errs := make([]error, *clients)
 	times := make([][]time.Duration, *clients)
@@ -45,16 +46,17 @@ func generateLoad() error {
 			return err
 		}
 	}
+
 	all := slices.Concat(times...)
 	slices.Sort(all)
-	return json.NewEncoder(os.Stdout).Encode(loaded{
+	return json.NewEncoder(os.Stdout).Encode(loadResult{
 		PerSecond: float64(len(all)) / took.Seconds(), Requests: len(all),
 		P50: all[len(all)/2].Seconds() * 1e3, P99: all[len(all)*99/100].Seconds() * 1e3,
 	})
 }
 
-// loaded is what load measured.
-type loaded struct {
+// loadResult is the output of generateLoad.
+type loadResult struct {
 	PerSecond float64
 	Requests  int
 	P50, P99  float64 // ms; in an open loop from the time at which the request was due
@@ -77,18 +79,21 @@ func (l *loader) runClient() (times []time.Duration, err error) {
 		return nil, err
 	}
 	defer conn.Close()
+
 	responses := bufio.NewReaderSize(conn, 64<<10)
 	var request []byte
 	for {
 		i := l.next.Add(1) - 1
-		if i >= l.total || l.rate == 0 && !l.until.IsZero() && time.Now().After(l.until) {
+		if i >= l.total || l.isTimeUp() {
 			return times, nil
 		}
+
 		due := time.Now()
 		if l.rate > 0 {
 			due = l.began.Add(time.Duration(float64(i) / float64(l.rate) * 1e9))
 			time.Sleep(time.Until(due))
 		}
+
 		request = fmt.Appendf(request[:0], "GET /ignition/%s HTTP/1.1\r\nHost: head\r\n\r\n",
 			nodeUID(l.order[i%int64(l.asked)]))
 		if _, err := conn.Write(request); err != nil {
@@ -101,9 +106,14 @@ func (l *loader) runClient() (times []time.Duration, err error) {
 	}
 }
 
+// isTimeUp reports whether a closed loop has reached its time limit.
+func (l *loader) isTimeUp() bool {
+	return l.rate == 0 && !l.until.IsZero() && time.Now().After(l.until)
+}
+
 var contentLength = []byte("Content-Length: ")
 
-// readResponse reads one response, which must be 200 and tell its length.
+// readResponse reads one response, which must have status 200 and a Content-Length.
 func readResponse(r *bufio.Reader) error {
 	line, err := r.ReadSlice('\n')
 	if err != nil {
@@ -112,6 +122,7 @@ func readResponse(r *bufio.Reader) error {
 	if !bytes.HasPrefix(line, []byte("HTTP/1.1 200 ")) {
 		return fmt.Errorf("the response is %q", line)
 	}
+
 	length := -1
 	for len(bytes.TrimSpace(line)) > 0 {
 		if line, err = r.ReadSlice('\n'); err != nil {
@@ -126,6 +137,7 @@ func readResponse(r *bufio.Reader) error {
 	if length < bodySize/2 {
 		return fmt.Errorf("the response has %d bytes", length)
 	}
+
 	_, err = io.CopyN(io.Discard, r, int64(length))
 	return err
 }
