@@ -17,8 +17,8 @@ type Packet struct {
 	ToBMC   bool   // from the client; otherwise a response
 	Type    byte   // payload type of RMCP+ (IPMI v2.0, table 13-16): 0 for a command, 0x10 to 0x15 for session setup
 	Session uint32 // session ID; 0 outside a session
-	// sequence number within the session and direction, from 1; a client's first packet is Set
-	// Session Privilege Level
+	// Seq is the sequence number within the session and direction, from 1. A client's first packet
+	// is Set Session Privilege Level.
 	Seq    uint32
 	Client int    // identifies the client's socket, from 1
 	Data   []byte // the datagram; do not modify it
@@ -62,12 +62,12 @@ func New(target string, rule func(Packet) Verdict) (*Relay, error) {
 	if err != nil {
 		return nil, lifecycle.Wrap(lifecycle.Unavailable.Errorf("listen on loopback: %w", err), target)
 	}
+
 	if rule == nil {
 		rule = func(Packet) Verdict { return Verdict{} }
 	}
 	r := &Relay{front: front, back: back, rule: rule, clients: make(map[string]*relayClient), done: make(chan struct{})}
-	r.work.Add(1)
-	go r.forwardToBMC()
+	r.work.Go(r.forwardToBMC)
 	return r, nil
 }
 
@@ -81,6 +81,7 @@ func (r *Relay) Close() error {
 		r.mu.Unlock()
 		return nil
 	}
+
 	r.closed = true
 	close(r.done)
 	errs := []error{r.front.Close()}
@@ -88,12 +89,12 @@ func (r *Relay) Close() error {
 		errs = append(errs, c.conn.Close())
 	}
 	r.mu.Unlock()
+
 	r.work.Wait()
 	return lifecycle.Wrap(errors.Join(errs...), r.back.String())
 }
 
 func (r *Relay) forwardToBMC() {
-	defer r.work.Done()
 	buf := make([]byte, 4096)
 	for {
 		n, addr, err := r.front.ReadFromUDP(buf)
@@ -103,8 +104,11 @@ func (r *Relay) forwardToBMC() {
 		if err != nil {
 			continue
 		}
+
 		if c := r.getOrCreateClient(addr); c != nil {
-			r.applyRuleAndDeliver(parsePacket(buf[:n], true, c.number), func(p []byte) { _, _ = c.conn.Write(p) })
+			packet := parsePacket(buf[:n], c.number)
+			packet.ToBMC = true
+			r.applyRuleAndDeliver(packet, func(data []byte) { _, _ = c.conn.Write(data) })
 		}
 	}
 }
@@ -117,19 +121,19 @@ func (r *Relay) getOrCreateClient(addr *net.UDPAddr) *relayClient {
 	if c, ok := r.clients[addr.String()]; ok || r.closed {
 		return c
 	}
+
 	conn, err := net.DialUDP("udp", nil, r.back)
 	if err != nil {
 		return nil
 	}
+
 	c := &relayClient{number: len(r.clients) + 1, addr: addr, conn: conn}
 	r.clients[addr.String()] = c
-	r.work.Add(1)
-	go r.forwardToClient(c)
+	r.work.Go(func() { r.forwardToClient(c) })
 	return c
 }
 
 func (r *Relay) forwardToClient(c *relayClient) {
-	defer r.work.Done()
 	buf := make([]byte, 4096)
 	for {
 		n, err := c.conn.Read(buf)
@@ -139,37 +143,37 @@ func (r *Relay) forwardToClient(c *relayClient) {
 		if err != nil {
 			continue // for example because the BMC's port is closed
 		}
-		r.applyRuleAndDeliver(parsePacket(buf[:n], false, c.number), func(p []byte) {
-			_, _ = r.front.WriteToUDP(p, c.addr)
-		})
+
+		packet := parsePacket(buf[:n], c.number)
+		r.applyRuleAndDeliver(packet, func(data []byte) { _, _ = r.front.WriteToUDP(data, c.addr) })
 	}
 }
 
 func (r *Relay) applyRuleAndDeliver(p Packet, send func([]byte)) {
-	v := r.rule(p)
-	if v.Drop {
+	verdict := r.rule(p)
+	if verdict.Drop {
 		return
 	}
-	all := func() {
-		for range 1 + v.Duplicates {
+
+	deliver := func() {
+		for range 1 + verdict.Duplicates {
 			send(p.Data)
 		}
 	}
-	if v.Delay <= 0 {
-		all()
+	if verdict.Delay <= 0 {
+		deliver()
 		return
 	}
-	r.work.Add(1)
-	go func() {
-		defer r.work.Done()
-		t := time.NewTimer(v.Delay)
-		defer t.Stop()
+
+	r.work.Go(func() {
+		timer := time.NewTimer(verdict.Delay)
+		defer timer.Stop()
 		select {
-		case <-t.C:
-			all()
+		case <-timer.C:
+			deliver()
 		case <-r.done:
 		}
-	}()
+	})
 }
 
 // Offsets in an RMCP+ packet (IPMI v2.0 §13.6): 4 bytes RMCP, 12 bytes session header, payload.
@@ -183,8 +187,8 @@ const (
 	payloadType = 0x3f // mask; the two bits above it say encrypted and authenticated
 )
 
-func parsePacket(data []byte, toBMC bool, client int) Packet {
-	p := Packet{ToBMC: toBMC, Client: client, Data: append([]byte(nil), data...)}
+func parsePacket(data []byte, client int) Packet {
+	p := Packet{Client: client, Data: append([]byte(nil), data...)}
 	if len(data) >= offData && data[offAuthType] == rmcpPlus {
 		p.Type = data[offPayload] & payloadType
 		p.Session = binary.LittleEndian.Uint32(data[offSession:])
