@@ -1,4 +1,4 @@
-// Package leasetest plays a controller that is paused until another one has its run.
+// Package leasetest simulates a controller that was paused for so long that its lease expired.
 package leasetest
 
 import (
@@ -18,6 +18,7 @@ func RunPaused(ctx context.Context, do func(context.Context) error) (err error) 
 		return err
 	}}
 	plan := &lifecycle.Plan{ID: "paused", Kind: "test", Target: "n1", Steps: []lifecycle.Step{step}}
+
 	_ = engine.Run(ctx, plan, engine.WithJournal(old)) // the run cannot record its end
 	return err
 }
