@@ -1,5 +1,5 @@
-// Package stall tells the tests of virtual machines when a guest has stopped making progress. A
-// slow guest gets all the time that it needs. The timeout of `go test` still ends a boot loop.
+// Package stall detects that a test's virtual machine has stopped making progress. A slow guest
+// gets all the time that it needs. The timeout of `go test` still ends a boot loop.
 package stall
 
 import (
@@ -32,12 +32,14 @@ func waitForStall(ctx context.Context, patterns []string) error {
 		if err := clock.Sleep(ctx, time.Second); err != nil {
 			return err
 		}
+
 		quiet += time.Second
 		if now := describeFiles(patterns); now != last {
 			last = now
 			quiet = 0
 		}
 	}
+
 	return fmt.Errorf("the guest makes no progress: %s did not change for %v", strings.Join(patterns, " and "), limit)
 }
 
