@@ -14,12 +14,13 @@ import (
 )
 
 func TestSlowGuestGetsTimeUntilItStalls(t *testing.T) {
-	for name, write := range map[string]func(file string, n int) error{
+	tests := map[string]func(file string, n int) error{
 		"a console grows": func(file string, n int) error { return os.Truncate(file, int64(n)) },
 		"a disk is overwritten": func(file string, n int) error {
 			return os.Chtimes(file, time.Time{}, time.Unix(int64(n), 0))
 		},
-	} {
+	}
+	for name, write := range tests {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				dir := t.TempDir()
@@ -27,6 +28,8 @@ func TestSlowGuestGetsTimeUntilItStalls(t *testing.T) {
 				ctx := stall.Watch(t.Context(), pattern)
 				file := filepath.Join(dir, "guest1")
 				require.NoError(t, os.WriteFile(file, nil, 0o600))
+
+				// The guest writes just often enough, for two hours.
 				for n := range 30 {
 					time.Sleep(4 * time.Minute)
 					synctest.Wait()
@@ -34,10 +37,12 @@ func TestSlowGuestGetsTimeUntilItStalls(t *testing.T) {
 					require.NoError(t, write(file, n+1))
 				}
 
+				// It then stalls. A file that does not match the pattern is not progress.
 				lastWrite := time.Now()
 				time.Sleep(time.Minute)
 				require.NoError(t, os.WriteFile(filepath.Join(dir, "other"), nil, 0o600))
 				<-ctx.Done()
+
 				require.Equal(t, 5*time.Minute+time.Second, time.Since(lastWrite), "one poll sees the write")
 				require.ErrorContains(t, context.Cause(ctx), pattern)
 			})
