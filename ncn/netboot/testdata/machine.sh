@@ -10,7 +10,18 @@ cd "$LIFECYCLE_GUARD_TOP" || exit
 name=${0##*/}
 for last; do :; done
 case $name in lsblk | sleep | udevadm | swapoff) ;; *) echo "$name $*" >>log ;; esac
-[ "$name $last" != "$(cat failing)" ] || exit 1
+read -r failing <failing
+[ "$name $last" != "$failing" ] || exit 1
+
+# look_up FILE prints the value of $device, and fails if the device is not listed. It uses only
+# builtins, because the tests run this script thousands of times.
+look_up() {
+	[ -e "$1" ] || return 1
+	while read -r key value; do
+		[ "$key" = "$device" ] && echo "$value" && return
+	done <"$1"
+	return 1
+}
 
 case $name in
 lsblk)
@@ -18,10 +29,10 @@ lsblk)
 		case "$1 $2 $last" in
 		"-dnpo NAME,TYPE "*) [ "$device" != "$disk" ] || printf '%-12s %s\n' "$device" "$type" ;;
 		"-alnpo NAME $disk") echo "$device" ;;
-		"-alnpo NAME,MOUNTPOINT $disk") echo "$device $(sed -n "s,^$device ,,p" mounts 2>/dev/null)" ;;
+		"-alnpo NAME,MOUNTPOINT $disk") printf '%s ' "$device"; look_up mounts || echo ;;
 		"-dnbo SIZE $device") printf '%8s\n' "$size" ;;
-		"-dnbo RO $device") if grep -Fqsx "$device" read-only; then echo ' 1'; else echo ' 0'; fi ;;
-		"-dnbo PARTUUID $device") sed -n "s,^$device ,,p" partitions 2>/dev/null ;;
+		"-dnbo RO $device") if look_up read-only >/dev/null; then echo ' 1'; else echo ' 0'; fi ;;
+		"-dnbo PARTUUID $device") look_up partitions || : ;;
 		"-dnbo WWN $device") echo "${wwn#-}" ;;
 		"-dnbo SERIAL $device") echo "${serial#-}" ;;
 		esac
