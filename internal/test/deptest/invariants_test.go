@@ -42,7 +42,7 @@ func uncheckedClusters() map[string]string {
 		"internal/test/vmtest/lab_test.go installNode":                "only installs the disk image that the scenarios copy",
 		"journal/mutant_test.go TestMutantFsyncSkipped":               "plants a bug, and judges the journal itself",
 		"ncn/csm/iscsi_test.go onISCSISite":                           judges,
-		"ncn/internal/kubenode/world_test.go newWorld":                "tests single steps, without the run and journal that the checks read",
+		"ncn/internal/kubenode/fixture_test.go newFixture":            "tests single steps, without the run and journal that the checks read",
 	}
 }
 

@@ -19,152 +19,235 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/kubenode"
 )
 
-func drainStep(w *world) lifecycle.Step { return w.CordonAndEvictStep() }
+func drainStep(f *fixture) lifecycle.Step { return f.CordonAndEvictStep() }
 
 // skipsPods leaves the node nothing to evict.
-func skipsPods(w *world) {
-	w.Policy.Namespaces = map[string]kube.Rule{"services": {Action: kube.Skip}}
+func skipsPods(f *fixture) {
+	f.Policy.Namespaces = map[string]kube.Rule{"services": {Action: kube.Skip}}
+}
+
+func goesDown(f *fixture) { f.GoesDown = true }
+
+// barePod adds a pod without a controller, which a drain refuses to evict.
+func barePod(f *fixture) {
+	f.cluster.Kubernetes().AddPod(kube.Pod{Meta: kube.Meta{Name: "lone"}, Node: node})
 }
 
 func TestDrainNeedsASpareWorker(t *testing.T) {
-	noSpare := func(w *world) {
-		w.cluster.Kubernetes().Cordon("ncn-w002", "kubectl")
-		w.cluster.Kubernetes().Cordon("ncn-w003", "kubectl")
+	noSpare := func(f *fixture) {
+		f.cluster.Kubernetes().Cordon("ncn-w002", "kubectl")
+		f.cluster.Kubernetes().Cordon("ncn-w003", "kubectl")
 	}
-	sparesLeaveFirst := func(w *world) {
-		_, err := disruption.Update(w.t.Context(), w.Node.API, node, func(r *disruption.Table) error {
+	sparesLeaveFirst := func(f *fixture) {
+		_, err := disruption.Update(f.t.Context(), f.Node.API, node, func(r *disruption.Table) error {
 			r.Reservations = []disruption.Reservation{
 				{Subject: disruption.Subject{Node: "ncn-w002"}, Need: disruption.Capacity, Granted: true},
 				{Subject: disruption.Subject{Node: "ncn-w003"}, Need: disruption.Capacity, Granted: true},
 			}
 			return nil
 		})
-		require.NoError(w.t, err)
+		require.NoError(f.t, err)
 	}
 	master := changeNode(func(n *kube.Node) { n.Labels["node-role.kubernetes.io/control-plane"] = "" })
-	lonePod := func(w *world) { w.cluster.Kubernetes().AddPod(kube.Pod{Meta: kube.Meta{Name: "lone"}, Node: node}) }
-	runRows(t, drainStep, nil, []row{
-		{"healthy", nil, passes, "cordoned evicted"},
-		{"cordoned, but not empty", cordonedByHand, passes, "cordoned evicted"},
-		{"empty, but not cordoned", skipsPods, passes, "cordoned"},
-		{"drained already", all(skipsPods, cordonedByHand, noSpare), passes, "cordoned"},
-		{"no spare", noSpare, lifecycle.Timeout, ""},
-		{"the spares are about to leave", sparesLeaveFirst, lifecycle.Timeout, ""},
-		{"the node is a master", master, refused, ""},
-		{"a dry run shows a pod without a controller", all(dryRun, lonePod), refused, ""},
-		{"the cordon fails", fault(fakes.KubePatchNode, 0), stub.Fault, ""},
-		{"a foreign cordon would be lost", all(removesNode, cordonedByHand), refused, "cordoned"},
-	})
-	behindARefusal := func(w *world) lifecycle.Step {
-		return w.CordonAndEvictStep(func(context.Context) error { return refused })
+
+	tests := []testCase{
+		{name: "healthy", want: passes, wantNode: "cordoned evicted"},
+		{name: "cordoned, but not empty", given: cordonedByHand, want: passes, wantNode: "cordoned evicted"},
+		{name: "empty, but not cordoned", given: skipsPods, want: passes, wantNode: "cordoned"},
+		{name: "drained already", given: all(skipsPods, cordonedByHand, noSpare), want: passes, wantNode: "cordoned"},
+		{name: "no spare", given: noSpare, want: lifecycle.Timeout},
+		{name: "the spares are about to leave", given: sparesLeaveFirst, want: lifecycle.Timeout},
+		{name: "the node is a master", given: master, want: refused},
+		{name: "a dry run shows a pod without a controller", given: all(dryRun, barePod), want: refused},
+		{name: "the cordon fails", given: failCall(fakes.KubePatchNode, 1), want: stub.Fault},
+		{
+			name:     "a foreign cordon would be lost",
+			given:    all(removesNode, cordonedByHand),
+			want:     refused,
+			wantNode: "cordoned",
+		},
 	}
-	runRows(t, behindARefusal, nil, []row{{"the check before refuses", nil, refused, ""}})
+	runCases(t, drainStep, tests)
+
+	behindARefusal := func(f *fixture) lifecycle.Step {
+		return f.CordonAndEvictStep(func(context.Context) error { return refused })
+	}
+
+	runCases(t, behindARefusal, []testCase{{
+		name: "the check before refuses",
+		want: refused,
+	}})
 }
 
 func TestNodeThatGoesDownWaitsForDatabases(t *testing.T) {
-	sickPostgres := func(w *world) {
-		for _, p := range w.cluster.Kubernetes().Pods() {
+	unhealthyPostgres := func(f *fixture) {
+		for _, p := range f.cluster.Kubernetes().Pods() {
 			if strings.Contains(p.Name, "postgres") && p.Node == "ncn-w003" {
-				w.cluster.Kubernetes().ChangePod(p.Ref(), func(p *kube.Pod) {
+				f.cluster.Kubernetes().ChangePod(p.Ref(), func(p *kube.Pod) {
 					p.Phase, p.Conditions = kube.Pending, nil
 				})
 			}
 		}
 	}
-	checkFails := func(w *world) { w.WaitForDatabases = func(context.Context) error { return lifecycle.Timeout } }
-	waived := func(w *world) { w.WaivesPostgres = true }
-	staysUp := func(w *world) { w.GoesDown = false }
-	leaderStays := func(w *world) { w.cluster.Fail(fakes.KubeCreateObject.On("").Times(99), lifecycle.Conflict) }
-	runRows(t, drainStep, all(skipsPods, func(w *world) { w.GoesDown = true }), []row{
-		{"healthy", nil, passes, "cordoned switched"},
-		{"the check fails", checkFails, lifecycle.Timeout, ""},
-		{"the leader stays", leaderStays, lifecycle.Timeout, ""},
-		{"a waiver covers a sick Postgres", all(waived, sickPostgres), passes, "cordoned switched"},
-		{"a waiver covers a leader that stays", all(waived, leaderStays), passes, "cordoned"},
-		{"a waiver does not cover the check", all(waived, checkFails), lifecycle.Timeout, ""},
-		{"a waiver does not cover the API", all(waived, fault(fakes.KubeCreateObject, 0)), stub.Fault, ""},
-		{"the node stays up", staysUp, passes, "cordoned"},
-		{"the node stays up, and the check fails", all(staysUp, checkFails), lifecycle.Timeout, ""},
-	})
-	onlyDo := func(w *world) lifecycle.Step { return lifecycle.Step{Do: drainStep(w).Do} }
-	runRows(t, onlyDo, all(skipsPods, checkFails, func(w *world) { w.GoesDown = true }), []row{
-		{"the run's own drain has begun", cordonedBy(stub.RunID), passes, "cordoned switched"},
-		{"another drain has begun", cordonedBy("other"), lifecycle.Timeout, "cordoned"},
-		{"the Node cannot be read", fault(fakes.KubeRead, 0), stub.Fault, ""},
-	})
+	checkFails := func(f *fixture) { f.WaitForDatabases = func(context.Context) error { return lifecycle.Timeout } }
+	waived := func(f *fixture) { f.WaivesPostgres = true }
+	staysUp := func(f *fixture) { f.GoesDown = false }
+	leaderStays := func(f *fixture) { f.cluster.Fail(fakes.KubeCreateObject.On("").Times(99), lifecycle.Conflict) }
+
+	inAllCases := all(skipsPods, goesDown)
+	tests := []testCase{
+		{name: "healthy", want: passes, wantNode: "cordoned switched"},
+		{name: "the check fails", given: checkFails, want: lifecycle.Timeout},
+		{name: "the leader stays", given: leaderStays, want: lifecycle.Timeout},
+		{
+			name:     "a waiver covers a sick Postgres",
+			given:    all(waived, unhealthyPostgres),
+			want:     passes,
+			wantNode: "cordoned switched",
+		},
+		{
+			name:     "a waiver covers a leader that stays",
+			given:    all(waived, leaderStays),
+			want:     passes,
+			wantNode: "cordoned",
+		},
+		{name: "a waiver does not cover the check", given: all(waived, checkFails), want: lifecycle.Timeout},
+		{
+			name:  "a waiver does not cover the API",
+			given: all(waived, failCall(fakes.KubeCreateObject, 1)),
+			want:  stub.Fault,
+		},
+		{name: "the node stays up", given: staysUp, want: passes, wantNode: "cordoned"},
+		{name: "the node stays up, and the check fails", given: all(staysUp, checkFails), want: lifecycle.Timeout},
+	}
+	runCases(t, drainStep, tests, inAllCases)
+
+	onlyDo := func(f *fixture) lifecycle.Step { return lifecycle.Step{Do: drainStep(f).Do} }
+
+	inAllCases = all(skipsPods, checkFails, goesDown)
+	tests = []testCase{
+		{
+			name:     "the run's own drain has begun",
+			given:    cordonedBy(stub.RunID),
+			want:     passes,
+			wantNode: "cordoned switched",
+		},
+		{name: "another drain has begun", given: cordonedBy("other"), want: lifecycle.Timeout, wantNode: "cordoned"},
+		{name: "the Node cannot be read", given: failCall(fakes.KubeRead, 1), want: stub.Fault},
+	}
+	runCases(t, onlyDo, tests, inAllCases)
 }
 
 func TestStrandedPodsAreLeftOnlyOnANodeThatGoesDown(t *testing.T) {
-	stranded := func(w *world) {
-		k := w.cluster.Kubernetes()
+	stranded := func(f *fixture) {
+		k := f.cluster.Kubernetes()
 		k.AddWorkload(memkube.Workload{
 			Kind: "StatefulSet", Namespace: "shop", Name: "db", Replicas: 1, On: []string{node},
 		})
 		k.StopKubelet(node)
 		time.Sleep(time.Minute)
 	}
-	runRows(t, drainStep, all(skipsPods, stranded), []row{
-		{"goes down", func(w *world) { w.GoesDown = true }, passes, "cordoned evicted"},
-		{"is confirmed to be off", bmcReportsOff(true), passes, "cordoned evicted"},
-		{"stays up", nil, lifecycle.Timeout, "evicted"},
-	})
+
+	inAllCases := all(skipsPods, stranded)
+	tests := []testCase{
+		{name: "goes down", given: goesDown, want: passes, wantNode: "cordoned evicted"},
+		{name: "is confirmed to be off", given: bmcReportsOff, want: passes, wantNode: "cordoned evicted"},
+		{name: "stays up", want: lifecycle.Timeout, wantNode: "evicted"},
+	}
+	runCases(t, drainStep, tests, inAllCases)
 }
 
 func TestNodeMustStillHaveAKnownCordon(t *testing.T) {
-	check := func(w *world) lifecycle.Step {
-		return lifecycle.Step{Precondition: w.CheckCordoned, Do: func(context.Context) error { return nil }}
+	check := func(f *fixture) lifecycle.Step {
+		return lifecycle.Step{Precondition: f.CheckCordoned, Do: func(context.Context) error { return nil }}
 	}
-	known := func(w *world) { w.Node.Snapshot.Cordoned = true }
-	runRows(t, check, removesNode, []row{
-		{"the run's cordon", cordonedBy(stub.RunID), passes, "cordoned"},
-		{"uncordoned", nil, refused, ""},
-		{"a dry run has not cordoned", dryRun, passes, ""},
-		{"a new cordon of an operator", cordonedByHand, refused, "cordoned"},
-		{"a cordon that the plan restores", all(cordonedByHand, known), passes, "cordoned"},
-		{"a cordon that the plan takes over", all(cordonedBy("ended"), takesOver("ended")), passes, "cordoned"},
-		{"a cordon of another run", all(cordonedBy("other"), takesOver("ended")), refused, "cordoned"},
-		{"the Node has vanished", missing, refused, "missing"},
-		{"the Node is still missing", all(missingAtPlanning, missing), passes, "missing"},
-		{"the Node has appeared", missingAtPlanning, refused, ""},
-		{"the Node cannot be read", fault(fakes.KubeRead, 0), stub.Fault, ""},
-	})
+	known := func(f *fixture) { f.Node.Snapshot.Cordoned = true }
+
+	inAllCases := removesNode
+	tests := []testCase{
+		{name: "the run's cordon", given: cordonedBy(stub.RunID), want: passes, wantNode: "cordoned"},
+		{name: "uncordoned", want: refused},
+		{name: "a dry run has not cordoned", given: dryRun, want: passes},
+		{name: "a new cordon of an operator", given: cordonedByHand, want: refused, wantNode: "cordoned"},
+		{
+			name:     "a cordon that the plan restores",
+			given:    all(cordonedByHand, known),
+			want:     passes,
+			wantNode: "cordoned",
+		},
+		{
+			name:     "a cordon that the plan takes over",
+			given:    all(cordonedBy("ended"), takesOver("ended")),
+			want:     passes,
+			wantNode: "cordoned",
+		},
+		{
+			name:     "a cordon of another run",
+			given:    all(cordonedBy("other"), takesOver("ended")),
+			want:     refused,
+			wantNode: "cordoned",
+		},
+		{name: "the Node has vanished", given: nodeMissing, want: refused, wantNode: "missing"},
+		{
+			name:     "the Node is still missing",
+			given:    all(missingAtPlanning, nodeMissing),
+			want:     passes,
+			wantNode: "missing",
+		},
+		{name: "the Node has appeared", given: missingAtPlanning, want: refused},
+		{name: "the Node cannot be read", given: failCall(fakes.KubeRead, 1), want: stub.Fault},
+	}
+	runCases(t, check, tests, inAllCases)
 }
 
 func TestBlockedDrainIsMarkedAndUndone(t *testing.T) {
 	labels := map[string]string{"app": "db"}
 	budget := func(owners ...kube.Owner) change {
-		return func(w *world) {
-			w.cluster.Kubernetes().AddBudget(kube.PodDisruptionBudget{
+		return func(f *fixture) {
+			f.cluster.Kubernetes().AddBudget(kube.PodDisruptionBudget{
 				Meta:     kube.Meta{Namespace: "shop", Name: "db", Owners: owners},
 				Selector: &kube.Selector{MatchLabels: labels}, MaxUnavailable: "0",
 			})
 		}
 	}
-	lonePod := func(w *world) { w.cluster.Kubernetes().AddPod(kube.Pod{Meta: kube.Meta{Name: "lone"}, Node: node}) }
-	afterPrecheck := func(w *world) {
-		w.WaitForDatabases = func(context.Context) error { lonePod(w); return nil }
+	afterPrecheck := func(f *fixture) {
+		f.WaitForDatabases = func(context.Context) error { barePod(f); return nil }
 	}
-	for _, r := range []row{
-		{"healthy", nil, passes, "cordoned evicted"},
-		{"a budget that never allows", budget(), refused, ""},
-		{"an operator's budget", budget(kube.Owner{Kind: "CephCluster"}), lifecycle.Timeout, ""},
-		{"no deferral", all(budget(), func(w *world) { w.MayDefer = false }), lifecycle.Timeout, "evicted"},
-		{"a pod must finish", func(w *world) { w.Policy.MustFinish = []string{"app=db"} }, refused, ""},
-		{"a refused pod", lonePod, refused, ""},
-		{"a refused pod after the precheck", afterPrecheck, refused, ""},
-	} {
-		t.Run(r.name, func(t *testing.T) {
+
+	tests := []testCase{
+		{name: "healthy", want: passes, wantNode: "cordoned evicted"},
+		{name: "a budget that never allows", given: budget(), want: refused},
+		{name: "an operator's budget", given: budget(kube.Owner{Kind: "CephCluster"}), want: lifecycle.Timeout},
+		{
+			name:     "no deferral",
+			given:    all(budget(), func(f *fixture) { f.MayDefer = false }),
+			want:     lifecycle.Timeout,
+			wantNode: "evicted",
+		},
+		{
+			name:  "a pod must finish",
+			given: func(f *fixture) { f.Policy.MustFinish = []string{"app=db"} },
+			want:  refused,
+		},
+		{name: "a refused pod", given: barePod, want: refused},
+		{name: "a refused pod after the precheck", given: afterPrecheck, want: refused},
+	}
+
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := newWorld(t)
-				w.MayDefer = true
-				w.cluster.Kubernetes().AddWorkload(memkube.Workload{
+				f := newFixture(t)
+				f.MayDefer = true
+				f.cluster.Kubernetes().AddWorkload(memkube.Workload{
 					Kind: "StatefulSet", Namespace: "shop", Name: "db", Replicas: 1, On: []string{node},
 				})
-				all(r.change)(w)
-				err := stub.Step(w.run.Context(t.Context()), drainStep(w))
-				require.Equal(t, r.want, lifecycle.KindOf(err), "%v", err)
-				require.Equal(t, r.want == refused, errors.Is(err, kubenode.ErrDrainBlocked))
-				require.Equal(t, r.state, w.describe())
+				all(tt.given)(f)
+
+				err := stub.Step(f.run.Context(t.Context()), drainStep(f))
+
+				require.Equal(t, tt.want, lifecycle.KindOf(err), "%v", err)
+				require.Equal(t, tt.want == refused, errors.Is(err, kubenode.ErrDrainBlocked))
+				require.Equal(t, tt.wantNode, f.describeNode())
 			})
 		})
 	}

@@ -21,111 +21,191 @@ var (
 	unverified = taint(workload.UnverifiedTaint)
 )
 
-func noAPI(w *world) { w.cluster.Fail(fakes.KubeRead.On("").Times(9999), lifecycle.Unavailable) }
+func noAPI(f *fixture) { f.cluster.Fail(fakes.KubeRead.On("").Times(9999), lifecycle.Unavailable) }
 
-// newService belongs to a disruption that the run "earlier" has begun.
-func (w *world) newService() kubenode.Service {
+// newService returns a Service for a disruption that the run "earlier" has begun.
+func (f *fixture) newService() kubenode.Service {
 	owns := func(_ context.Context, owner string) bool { return owner == stub.RunID || owner == "earlier" }
-	return kubenode.Service{Node: w.Node, OwnsCordon: owns, ConfirmReservation: context.Context.Err}
+	return kubenode.Service{Node: f.Node, OwnsCordon: owns, ConfirmReservation: context.Context.Err}
 }
 
 func TestVerifiedNodeLosesOnlyTheCordonOfItsDisruption(t *testing.T) {
-	runRows(t, func(w *world) lifecycle.Step { return w.newService().ReturnStep(nil) }, unverified, []row{
-		{"the run's cordon", ownCordon, passes, ""},
-		{"no cordon", nil, passes, ""},
-		{"an inherited cordon", cordonedBy("earlier"), passes, ""},
-		{"a cordon that the plan takes over", all(cordonedBy("drain/1"), takesOver("drain/1")), passes, ""},
-		{"a cordon of another run", all(cordonedBy("other"), takesOver("ended")), refused, "cordoned tainted"},
-		{"a cordon of a drain", cordonedBy("drain/1"), passes, "cordoned warned"},
-		{"a cordon of a forced unlock", cordonedBy("unlock/1"), passes, "cordoned warned"},
-		{"a cordon of an operator", cordonedByHand, passes, "cordoned warned"},
-		{"the taint stays", all(ownCordon, fault(fakes.KubePatchNode, 0)), stub.Fault, "cordoned tainted"},
-		{"the uncordon fails", all(ownCordon, fault(fakes.KubePatchNode, 1)), stub.Fault, "cordoned"},
-		{"no Node", missing, lifecycle.NotFound, "missing"},
-	})
-	withPendingItem := func(w *world) lifecycle.Step {
-		return w.newService().ReturnStep(func(context.Context) error { return refused })
+	newStep := func(f *fixture) lifecycle.Step { return f.newService().ReturnStep(nil) }
+	inAllCases := unverified
+	tests := []testCase{
+		{name: "the run's cordon", given: ownCordon, want: passes},
+		{name: "no cordon", want: passes},
+		{name: "an inherited cordon", given: cordonedBy("earlier"), want: passes},
+		{
+			name:  "a cordon that the plan takes over",
+			given: all(cordonedBy("drain/1"), takesOver("drain/1")),
+			want:  passes,
+		},
+		{
+			name:     "a cordon of another run",
+			given:    all(cordonedBy("other"), takesOver("ended")),
+			want:     refused,
+			wantNode: "cordoned tainted",
+		},
+		{name: "a cordon of a drain", given: cordonedBy("drain/1"), want: passes, wantNode: "cordoned warned"},
+		{
+			name:     "a cordon of a forced unlock",
+			given:    cordonedBy("unlock/1"),
+			want:     passes,
+			wantNode: "cordoned warned",
+		},
+		{name: "a cordon of an operator", given: cordonedByHand, want: passes, wantNode: "cordoned warned"},
+		{
+			name:     "the taint stays",
+			given:    all(ownCordon, failCall(fakes.KubePatchNode, 1)),
+			want:     stub.Fault,
+			wantNode: "cordoned tainted",
+		},
+		{
+			name:     "the uncordon fails",
+			given:    all(ownCordon, failCall(fakes.KubePatchNode, 2)),
+			want:     stub.Fault,
+			wantNode: "cordoned",
+		},
+		{name: "no Node", given: nodeMissing, want: lifecycle.NotFound, wantNode: "missing"},
 	}
-	runRows(t, withPendingItem, ownCordon, []row{{"the check before refuses", nil, refused, "cordoned"}})
+	runCases(t, newStep, tests, inAllCases)
+
+	withPendingItem := func(f *fixture) lifecycle.Step {
+		return f.newService().ReturnStep(func(context.Context) error { return refused })
+	}
+
+	runCases(t, withPendingItem, []testCase{{
+		name:     "the check before refuses",
+		want:     refused,
+		wantNode: "cordoned",
+	}}, ownCordon)
 }
 
 func TestUnverifiedNodeAlwaysHasItsTaintOrItsCordon(t *testing.T) {
-	runRows(t, func(w *world) lifecycle.Step { return w.newService().TaintStep() }, ownCordon, []row{
-		{"drained", nil, passes, "cordoned tainted"},
-		{"a running node waits for the API", noAPI, lifecycle.Timeout, "cordoned"},
-	})
-	runRows(t, func(w *world) lifecycle.Step { return w.newService().TryTaintStep() }, nil, []row{
-		{"down", nil, passes, "cordoned tainted"},
-		{"Kubernetes may need the node", noAPI, passes, ""},
-		{"a storage node", func(w *world) { w.Node.Machine.Node.Role = lifecycle.Storage }, passes, ""},
-	})
-	runRows(t, func(w *world) lifecycle.Step { return w.newService().UntaintStep() }, unverified, []row{
-		{"uncordoned before the verification", nil, passes, "cordoned"},
-		{"the cordon fails", fault(fakes.KubePatchNode, 0), stub.Fault, "tainted"},
-	})
-	runRows(t, func(w *world) lifecycle.Step { return lifecycle.Step{Do: w.newService().KeepOut} }, nil, []row{
-		{"failed", nil, passes, "cordoned tainted"},
-		{"the taint fails", fault(fakes.KubePatchNode, 0), stub.Fault, "cordoned"},
-		{"no Node", missing, passes, "missing"},
-	})
+	newStep := func(f *fixture) lifecycle.Step { return f.newService().TaintStep() }
+	inAllCases := ownCordon
+	tests := []testCase{
+		{name: "drained", want: passes, wantNode: "cordoned tainted"},
+		{name: "a running node waits for the API", given: noAPI, want: lifecycle.Timeout, wantNode: "cordoned"},
+	}
+	runCases(t, newStep, tests, inAllCases)
+
+	newStep = func(f *fixture) lifecycle.Step { return f.newService().TryTaintStep() }
+	tests = []testCase{
+		{name: "down", want: passes, wantNode: "cordoned tainted"},
+		{name: "Kubernetes may need the node", given: noAPI, want: passes},
+		{
+			name:  "a storage node",
+			given: func(f *fixture) { f.Node.Machine.Node.Role = lifecycle.Storage },
+			want:  passes,
+		},
+	}
+	runCases(t, newStep, tests)
+
+	newStep = func(f *fixture) lifecycle.Step { return f.newService().UntaintStep() }
+	inAllCases = unverified
+	tests = []testCase{
+		{name: "uncordoned before the verification", want: passes, wantNode: "cordoned"},
+		{name: "the cordon fails", given: failCall(fakes.KubePatchNode, 1), want: stub.Fault, wantNode: "tainted"},
+	}
+	runCases(t, newStep, tests, inAllCases)
+
+	newStep = func(f *fixture) lifecycle.Step { return lifecycle.Step{Do: f.newService().KeepOut} }
+	tests = []testCase{
+		{name: "failed", want: passes, wantNode: "cordoned tainted"},
+		{name: "the taint fails", given: failCall(fakes.KubePatchNode, 1), want: stub.Fault, wantNode: "cordoned"},
+		{name: "no Node", given: nodeMissing, want: passes, wantNode: "missing"},
+	}
+	runCases(t, newStep, tests)
 }
 
 func TestUnchangedNodeLosesOnlyTheCordonOfItsDisruption(t *testing.T) {
-	runRows(t, func(w *world) lifecycle.Step { return lifecycle.Step{Do: w.newService().Undo} }, unverified, []row{
-		{"the run's cordon", ownCordon, passes, ""},
-		{"no cordon", nil, passes, ""},
-		{"an inherited cordon", cordonedBy("earlier"), passes, ""},
+	newStep := func(f *fixture) lifecycle.Step { return lifecycle.Step{Do: f.newService().Undo} }
+	inAllCases := unverified
+	tests := []testCase{
+		{name: "the run's cordon", given: ownCordon, want: passes},
+		{name: "no cordon", want: passes},
+		{name: "an inherited cordon", given: cordonedBy("earlier"), want: passes},
 		{
-			"a cordon that only a verification ends",
-			all(cordonedBy("ended"), takesOver("ended")),
-			passes,
-			"cordoned warned",
+			name:     "a cordon that only a verification ends",
+			given:    all(cordonedBy("ended"), takesOver("ended")),
+			want:     passes,
+			wantNode: "cordoned warned",
 		},
-		{"a cordon of an operator", cordonedByHand, passes, "cordoned warned"},
-		{"the uncordon fails", all(ownCordon, fault(fakes.KubePatchNode, 1)), stub.Fault, "cordoned"},
-	})
+		{name: "a cordon of an operator", given: cordonedByHand, want: passes, wantNode: "cordoned warned"},
+		{
+			name:     "the uncordon fails",
+			given:    all(ownCordon, failCall(fakes.KubePatchNode, 2)),
+			want:     stub.Fault,
+			wantNode: "cordoned",
+		},
+	}
+	runCases(t, newStep, tests, inAllCases)
 }
 
 func TestForcedUnlockLeavesTheCordonToAnOperator(t *testing.T) {
-	releaseTo := func(owner string) func(*world) lifecycle.Step {
-		return func(w *world) lifecycle.Step {
+	releaseTo := func(owner string) func(*fixture) lifecycle.Step {
+		return func(f *fixture) lifecycle.Step {
 			return lifecycle.Step{Do: func(ctx context.Context) error {
-				err := w.newService().HandOverToOperator(ctx)
-				n, _ := w.cluster.Kubernetes().Node(node)
-				require.Equal(w.t, owner, kube.CordonedBy(n))
+				err := f.newService().HandOverToOperator(ctx)
+				n, _ := f.cluster.Kubernetes().Node(node)
+				require.Equal(f.t, owner, kube.CordonedBy(n))
 				return err
 			}}
 		}
 	}
-	runRows(t, releaseTo("unlock/"+stub.RunID), nil, []row{
-		{"a cordon of a run", cordonedBy("other"), passes, "cordoned warned"},
-		{"only the taint", unverified, passes, "cordoned warned"},
-	})
-	runRows(t, releaseTo("drain/1"), unverified, []row{{"a drain", cordonedBy("drain/1"), passes, "cordoned warned"}})
-	runRows(t, releaseTo(""), nil, []row{
-		{"in service", nil, passes, ""},
-		{"a cordon of an operator", all(unverified, cordonedByHand), passes, "cordoned warned"},
-		{"the cordon fails", all(unverified, fault(fakes.KubePatchNode, 0)), stub.Fault, "tainted"},
-	})
+
+	tests := []testCase{
+		{name: "a cordon of a run", given: cordonedBy("other"), want: passes, wantNode: "cordoned warned"},
+		{name: "only the taint", given: unverified, want: passes, wantNode: "cordoned warned"},
+	}
+	runCases(t, releaseTo("unlock/"+stub.RunID), tests)
+
+	runCases(t, releaseTo("drain/1"), []testCase{{
+		name:     "a drain",
+		given:    cordonedBy("drain/1"),
+		want:     passes,
+		wantNode: "cordoned warned",
+	}}, unverified)
+
+	tests = []testCase{
+		{name: "in service", want: passes},
+		{
+			name:     "a cordon of an operator",
+			given:    all(unverified, cordonedByHand),
+			want:     passes,
+			wantNode: "cordoned warned",
+		},
+		{
+			name:     "the cordon fails",
+			given:    all(unverified, failCall(fakes.KubePatchNode, 1)),
+			want:     stub.Fault,
+			wantNode: "tainted",
+		},
+	}
+	runCases(t, releaseTo(""), tests)
 }
 
 func TestVerificationCordonsTheNodeAgainAtTheNextPoll(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		f := newFixture(t)
 		uncordonAndWait := func() string {
-			changeNode(func(n *kube.Node) { n.Unschedulable = false })(w)
-			time.Sleep(w.Node.Machine.PollInterval())
+			changeNode(func(n *kube.Node) { n.Unschedulable = false })(f)
+			time.Sleep(f.Node.Machine.PollInterval())
 			synctest.Wait()
-			return w.describe()
+			return f.describeNode()
 		}
+
 		verification := []lifecycle.Step{{Do: func(context.Context) error {
-			require.Equal(t, "cordoned", w.describe())
+			require.Equal(t, "cordoned", f.describeNode())
 			require.Equal(t, "cordoned", uncordonAndWait())
 			return refused
 		}}}
-		unverified(w)
-		w.newService().KeepCordonedDuring(verification)
-		require.ErrorIs(t, stub.Step(w.run.Context(t.Context()), verification[0]), refused)
+		unverified(f)
+
+		f.newService().KeepCordonedDuring(verification)
+		require.ErrorIs(t, stub.Step(f.run.Context(t.Context()), verification[0]), refused)
 		require.Empty(t, uncordonAndWait(), "the watch ends with its step")
 	})
 }
