@@ -11,7 +11,7 @@ import (
 func TestSpecRefusesMalformedConsent(t *testing.T) {
 	because := func(reason string) Consent { return Consent{Accept: map[string]string{lossMirror: reason}} }
 	disks := func(ids ...string) Consent { return Consent{Disks: ids} }
-	for name, tt := range map[string]struct {
+	tests := map[string]struct {
 		consent Consent
 		want    error
 	}{
@@ -24,10 +24,15 @@ func TestSpecRefusesMalformedConsent(t *testing.T) {
 		"empty serial":       {disks("serial-"), lifecycle.Invalid},
 		"newline in an ID":   {disks("wwn-a\nwwn-b"), lifecycle.Invalid},
 		"duplicate disk":     {disks("wwn-a", "wwn-a"), lifecycle.Invalid},
-	} {
-		spec := Spec{Op: OpRebuild, Role: Worker, Hosts: []string{"w1"}}
-		spec.setConsent(tt.consent)
-		require.ErrorIs(t, spec.Check(), tt.want, name)
+	}
+
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			spec := Spec{Op: OpRebuild, Role: Worker, Hosts: []string{"w1"}}
+			spec.setConsent(tt.consent)
+
+			require.ErrorIs(t, spec.Check(), tt.want)
+		})
 	}
 }
 
@@ -35,13 +40,15 @@ func TestSpecRefusesConsentWithForce(t *testing.T) {
 	spec := Spec{Op: OpPowerOff, Hosts: []string{"w1"}}
 	spec.setConsent(Consent{Accept: map[string]string{lossOutlet: "checked the cable"}})
 	require.NoError(t, spec.Check())
+
 	spec.Force = "fire"
 	require.ErrorIs(t, spec.Check(), lifecycle.Invalid)
 }
 
 func TestConsentOfTheFirstHostDoesNotCoverTheOthers(t *testing.T) {
-	spec := newScene(with{accepted(LossOSDs)}).spec
+	spec := newFixture(with{accepted(LossOSDs)}).spec
 	require.True(t, spec.destroysOSDs())
+
 	spec.Hosts = append(spec.Hosts, "w2")
 	require.False(t, spec.destroysOSDs())
 }
@@ -51,8 +58,10 @@ func TestWithConsentRenewsOnlyTheAnswers(t *testing.T) {
 	spec := Spec{Consent: map[string]Consent{
 		"w1": lasting, "w2": {Unreachable: true, Backup: NoFiles}, "w3": {Backup: CurrentFiles},
 	}}
+
+	got := spec.WithConsent(map[string]Consent{"w1": {Unreachable: true}})
+
 	want := lasting
 	want.Unreachable = true
-	got := spec.WithConsent(map[string]Consent{"w1": {Unreachable: true}})
 	require.Equal(t, map[string]Consent{"w1": want}, got.Consent)
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
@@ -33,14 +34,21 @@ func (provisioner) RequiresAdmission() bool { return false }
 
 func (provisioner) Admit(context.Context, ncn.InstallOrder) error { return errors.ErrUnsupported }
 
-func (p provisioner) Status(ctx context.Context, node lifecycle.Node) (s ncn.InstallStatus, err error) {
-	if s.Next, err = p.api.BuildFlag(ctx, node.Name); err != nil {
-		return s, err
+func (p provisioner) Status(ctx context.Context, node lifecycle.Node) (ncn.InstallStatus, error) {
+	next, err := p.api.BuildFlag(ctx, node.Name)
+	if err != nil {
+		return ncn.InstallStatus{}, err
 	}
-	if s.Reason, err = p.api.BuildFailure(ctx, node.Name); s.Reason != "" {
-		s.Stage = ncn.InstallFailed
+	failure, err := p.api.BuildFailure(ctx, node.Name)
+	if err != nil {
+		return ncn.InstallStatus{}, err
 	}
-	return s, err
+
+	status := ncn.InstallStatus{Next: next, Reason: failure}
+	if failure != "" {
+		status.Stage = ncn.InstallFailed
+	}
+	return status, nil
 }
 
 // Reinstall a node with the site's own provisioning system. That system does not ask before it
@@ -53,6 +61,10 @@ func ExampleInstaller() {
 	dataDisk := "disk:wwn-" + cluster.Machine("worker1").BlockDevice("/dev/sdb").WWN
 	err := ncn.Rebuild(context.Background(), site.Host("worker1"), ncn.Worker, ncn.Image("debian", "13"),
 		ncn.Accept(dataDisk, "the template takes only the first disk"))
-	fmt.Println(err, cluster.Machine("worker1").Generation())
-	// Output: <nil> 2
+	if err != nil {
+		log.Fatal(err)
+	}
+
+	fmt.Println("installations:", cluster.Machine("worker1").Generation())
+	// Output: installations: 2
 }

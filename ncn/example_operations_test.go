@@ -95,9 +95,15 @@ func ExampleRebuild_stepByStep() {
 		name string
 		call func(context.Context, ncn.Host, ...ncn.Option) error
 	}{
-		{"pre-rebuild", ncn.PreRebuild}, {"backup", ncn.Backup}, {"drain", ncn.Drain},
-		{"wipe", ncn.Wipe}, {"reboot", ncn.Reboot}, {"restore", ncn.Restore},
-		{"post-rebuild", ncn.PostRebuild}, {"post-rebuild-kube", ncn.PostRebuildKube}, {"validate", ncn.Validate},
+		{"pre-rebuild", ncn.PreRebuild},
+		{"backup", ncn.Backup},
+		{"drain", ncn.Drain},
+		{"wipe", ncn.Wipe},
+		{"reboot", ncn.Reboot},
+		{"restore", ncn.Restore},
+		{"post-rebuild", ncn.PostRebuild},
+		{"post-rebuild-kube", ncn.PostRebuildKube},
+		{"validate", ncn.Validate},
 	}
 	for range 2 { // the second pass only returns the results of the first
 		for _, operation := range operations {
@@ -107,6 +113,7 @@ func ExampleRebuild_stepByStep() {
 			}
 		}
 	}
+
 	fmt.Println("installations:", cluster.Machine("ncn-w001").Generation())
 	node, _ := cluster.Kubernetes().Node("ncn-w001")
 	fmt.Println("cordoned:", node.Unschedulable)
@@ -127,6 +134,7 @@ func ExampleRollback() {
 	if err := ncn.Rollback(ctx, host, ncn.Worker); err != nil {
 		log.Fatal(err)
 	}
+
 	entry, _ := cluster.BSS().Get(ctx, cluster.Machine("ncn-w001").XName())
 	fmt.Println(entry.Kernel)
 	// Output: s3://ncn-images/k8s/0.1.109/kernel
@@ -140,6 +148,7 @@ func ExampleUpgrade() {
 	if err := ncn.Upgrade(context.Background(), cluster.Site(), hosts, ncn.Image("debian", "13")); err != nil {
 		log.Fatal(err)
 	}
+
 	for _, name := range hosts {
 		fmt.Println(name, "installations:", cluster.Machine(name).Generation())
 	}
@@ -158,6 +167,7 @@ func ExampleMaintain() {
 			return nil
 		}),
 	}}
+
 	if err := ncn.Maintain(context.Background(), site.Host("ncn-w001"), ncn.WithAction("firmware", nil)); err != nil {
 		log.Fatal(err)
 	}
@@ -193,6 +203,7 @@ func ExampleBackup() {
 	if err := ncn.Backup(ctx, host); err != nil {
 		log.Fatal(err)
 	}
+
 	backups, err := backup.List(ctx, cluster.Backups(), "ncn-w001")
 	if err != nil {
 		log.Fatal(err)
@@ -210,6 +221,7 @@ func ExampleDrain() {
 	if err := ncn.Drain(ctx, host); err != nil {
 		log.Fatal(err)
 	}
+
 	node, _ := cluster.Kubernetes().Node("ncn-w001")
 	fmt.Println("cordoned:", node.Unschedulable)
 	// Output: cordoned: true
@@ -227,6 +239,7 @@ func ExampleUncordon() {
 	if err := ncn.Uncordon(ctx, host); err != nil {
 		log.Fatal(err)
 	}
+
 	node, _ := cluster.Kubernetes().Node("ncn-w001")
 	fmt.Println("cordoned:", node.Unschedulable)
 	// Output: cordoned: false
@@ -251,6 +264,7 @@ func ExampleUnlock() {
 	if err := ncn.Unlock(ctx, host); err != nil {
 		log.Fatal(err)
 	}
+
 	node, _ := cluster.Kubernetes().Node("ncn-w001")
 	fmt.Println("cordoned:", node.Unschedulable)
 	// Output:
@@ -267,6 +281,7 @@ func ExamplePrepareEtcd() {
 	if err := ncn.PrepareEtcd(ctx, cluster.Site().Host("ncn-m003")); err != nil {
 		log.Fatal(err)
 	}
+
 	members, _ := cluster.Etcd().Members(ctx)
 	fmt.Println(len(members), "members, of which", etcd.FaultTolerance(members), "more may fail")
 	// Output: 3 members, of which 0 more may fail
@@ -285,6 +300,7 @@ func ExampleWipe() {
 	if err := ncn.Wipe(ctx, host, ncn.Worker); err != nil {
 		log.Fatal(err)
 	}
+
 	entry, _ := cluster.BSS().Get(ctx, cluster.Machine("ncn-w001").XName())
 	fmt.Println("the next boot erases:", bss.IsDiskWipeArmed(entry))
 	// Output: the next boot erases: true
@@ -309,6 +325,7 @@ func ExampleDisarm() {
 	if err := ncn.Disarm(ctx, host); err != nil {
 		log.Fatal(err)
 	}
+
 	entry, _ := cluster.BSS().Get(ctx, cluster.Machine("ncn-w001").XName())
 	fmt.Println("the next boot erases:", bss.IsDiskWipeArmed(entry))
 	// Output: the next boot erases: false
@@ -323,6 +340,7 @@ func ExampleSetBootParameters() {
 	if err := ncn.SetBootParameters(ctx, host, ncn.Image("ncn-images/k8s", "0.1.110")); err != nil {
 		log.Fatal(err)
 	}
+
 	entry, _ := cluster.BSS().Get(ctx, cluster.Machine("ncn-w001").XName())
 	fmt.Println(entry.Kernel)
 	// Output: s3://ncn-images/k8s/0.1.110/kernel
@@ -343,6 +361,7 @@ func ExampleRestore() {
 	if err := ncn.Restore(ctx, host); err != nil {
 		log.Fatal(err)
 	}
+
 	text, _ := machine.ReadFile("/root/.ssh/config")
 	fmt.Println(string(text))
 	// Output: User admin
@@ -353,6 +372,7 @@ func ExamplePostRebuild() {
 	ctx := context.Background()
 	cluster := fakes.New(fakes.Layout{Workers: 2, Fast: true})
 	host := cluster.Site().Host("ncn-w001")
+
 	dir, err := os.MkdirTemp("", "docs")
 	if err != nil {
 		log.Fatal(err)
@@ -384,6 +404,7 @@ func ExamplePostRebuildKube() {
 	if err := ncn.PostRebuildKube(ctx, host); err != nil {
 		log.Fatal(err)
 	}
+
 	node, _ := cluster.Kubernetes().Node("ncn-w001")
 	fmt.Println("cordoned:", node.Unschedulable)
 	// Output: cordoned: false
@@ -419,6 +440,7 @@ func ExamplePostUpgrade() {
 			return nil
 		}),
 	}}
+
 	if err := ncn.PostUpgrade(context.Background(), site.Host("ncn-m001")); err != nil {
 		log.Fatal(err)
 	}
@@ -437,6 +459,7 @@ func ExamplePowerOn() {
 	if err := ncn.PowerOn(ctx, host); err != nil {
 		log.Fatal(err)
 	}
+
 	state, _ := cluster.Power().State(ctx, power.BMC{Host: cluster.Machine("ncn-w001").BMC()})
 	fmt.Println("power:", state)
 	// Output: power: on
@@ -454,6 +477,7 @@ func ExamplePowerOff() {
 	if err := ncn.PowerOff(ctx, host); err != nil {
 		log.Fatal(err)
 	}
+
 	state, _ := cluster.Power().State(ctx, power.BMC{Host: cluster.Machine("ncn-w001").BMC()})
 	fmt.Println("power:", state)
 	// Output: power: off
@@ -471,6 +495,7 @@ func ExamplePowerCycle() {
 	if err := ncn.PowerCycle(ctx, host); err != nil {
 		log.Fatal(err)
 	}
+
 	state, _ := cluster.Power().State(ctx, power.BMC{Host: cluster.Machine("ncn-w001").BMC()})
 	fmt.Println("power:", state)
 	// Output: power: on

@@ -25,6 +25,7 @@ func ExampleKind() {
 		Op: ncn.OpBackup, Hosts: []string{"ncn-w001", "ncn-w002"}, Policy: rollout.Policy{MaxConcurrent: 2},
 	}
 	fmt.Println(jobs.Run(ctx, spec))
+
 	spec = spec.WithConsent(map[string]ncn.Consent{"ncn-w002": {Unreachable: true}})
 	fmt.Println(jobs.Run(ctx, spec))
 	// Output:
@@ -66,6 +67,7 @@ func ExampleAction() {
 			return nil
 		}),
 	}}
+
 	fmt.Println(ncn.Rebuild(context.Background(), site.Host("ncn-w001"), ncn.Worker))
 	// Output:
 	// no jobs on ncn-w001
@@ -80,8 +82,10 @@ func ExampleCheck() {
 		Name: "memory", Timeout: 10 * time.Millisecond,
 		Run: func(context.Context, ncn.Task) error { return errors.New("3 memory errors") },
 	}}
+
 	err := ncn.Reboot(ctx, site.Host("ncn-w001"))
 	fmt.Println(lifecycle.StateOf(err))
+
 	node, _ := site.Kube.Node(ctx, "ncn-w001")
 	fmt.Println("cordoned:", node.Unschedulable)
 	// Output:
@@ -100,9 +104,10 @@ func ExampleSite_MaintenanceLocks() {
 	_ = ncn.Maintain(ctx, site.Host("ncn-w001"), ncn.WithAction("flash", nil))
 
 	locks, _ := site.MaintenanceLocks(ctx)
-	for _, e := range locks {
-		fmt.Println(e.Node, e.State, "pending", e.Actions)
+	for _, lock := range locks {
+		fmt.Println(lock.Node, lock.State, "pending", lock.Actions)
 	}
+
 	_, isHeldBack := errors.AsType[*ncn.DisruptionLimitError](ncn.Reboot(ctx, site.Host("ncn-w002")))
 	fmt.Println("held back:", isHeldBack)
 
@@ -130,6 +135,7 @@ func ExampleTimer() {
 		},
 		Retention: 90 * 24 * time.Hour,
 	}
+
 	result, err := timer.Run(context.Background())
 	if err != nil && !errors.Is(err, lifecycle.Deferred) {
 		fmt.Println("tell an operator:", err)

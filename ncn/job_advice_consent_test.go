@@ -14,11 +14,13 @@ func TestAdviceThatLosesDataIsOnlyAnAlternative(t *testing.T) {
 		remedy        job.Remedy
 		isAlternative bool
 	}
-	check, update, alternative := offer{job.RemedyCheck, false}, offer{job.RemedyUpdate, false},
-		offer{job.RemedyUpdate, true}
+	check := offer{remedy: job.RemedyCheck}
+	update := offer{remedy: job.RemedyUpdate}
+	alternative := offer{remedy: job.RemedyUpdate, isAlternative: true}
 	backups := func(candidates ...string) error { return &ConsentError{Backup: &Choice{Candidates: candidates}} }
-	unreachable := func(s UnreachableNode) error { return &ConsentError{Unreachable: &s} }
-	for name, tt := range map[string]struct {
+	unreachable := func(n UnreachableNode) error { return &ConsentError{Unreachable: &n} }
+
+	tests := map[string]struct {
 		refusal error
 		want    []offer
 	}{
@@ -28,14 +30,24 @@ func TestAdviceThatLosesDataIsOnlyAnAlternative(t *testing.T) {
 		"loss":             {&ConsentError{Losses: []Loss{{ID: lossMirror}}}, []offer{alternative}},
 		"dead":             {unreachable(UnreachableNode{}), []offer{check, alternative}},
 		"alive":            {unreachable(UnreachableNode{Alive: true}), []offer{check}},
-		"maybe installed":  {unreachable(UnreachableNode{Alive: true, MayBeInstalled: true}), []offer{check, alternative}},
-	} {
-		s := newScene()
-		b, status := batch{site: s.site, spec: s.spec}, job.Status{State: lifecycle.StateFailed}
-		var got []offer
-		for _, advice := range b.adviseConsent(t.Context(), status, NodeState{Node: "w1"}, Consent{}, tt.refusal) {
-			got = append(got, offer{advice.Remedy, advice.Alternative})
-		}
-		require.Equal(t, tt.want, got, name)
+		"maybe installed": {
+			unreachable(UnreachableNode{Alive: true, MayBeInstalled: true}),
+			[]offer{check, alternative},
+		},
+	}
+
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			f := newFixture()
+			b := batch{site: f.site, spec: f.spec}
+			status := job.Status{State: lifecycle.StateFailed}
+
+			var got []offer
+			for _, advice := range b.adviseConsent(t.Context(), status, NodeState{Node: "w1"}, Consent{}, tt.refusal) {
+				got = append(got, offer{advice.Remedy, advice.Alternative})
+			}
+
+			require.Equal(t, tt.want, got)
+		})
 	}
 }

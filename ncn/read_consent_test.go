@@ -11,28 +11,29 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/permit"
-	"github.com/ncnkit/lifecycle/power"
 )
 
-func current(s *scene) { s.member.LastFetch, s.member.ConsentAt = 7, time.Now() }
+// freshConsent dates the consent after the node's last boot script request, so that it is still
+// valid.
+func freshConsent(f *fixture) { f.member.LastFetch, f.member.ConsentAt = 7, time.Now() }
 
 func TestReaderNeedsConsentForAnUnreachableNode(t *testing.T) {
-	named := consenting(Consent{Unreachable: true})
-	off := func(s *scene) { s.site.Power = stubBMC{state: power.Off} }
-	noBMC := func(s *scene) { s.facts.NoBMC = true }
-	forUnreachable := func(s *scene) { s.permit.Unreachable = true }
-	renewed := func(s *scene) {
-		s.member.SerialAtConsent, s.member.WasAlive = s.permit.Serial, s.facts.State.seemsAlive()
-		s.member.RunsBeforeConsent = []string{"earlier"}
+	consented := consenting(Consent{Unreachable: true})
+	noBMC := func(f *fixture) { f.facts.NoBMC = true }
+	forUnreachable := func(f *fixture) { f.permit.Unreachable = true }
+	renewed := func(f *fixture) {
+		f.member.SerialAtConsent, f.member.WasAlive = f.permit.Serial, f.facts.State.seemsAlive()
+		f.member.RunsBeforeConsent = []string{"earlier"}
 	}
-	ranOnBoot := func(id string) func(*scene) {
-		return func(s *scene) {
-			s.earlier = history{{Status: journal.Status{Run: "earlier"}, facts: planFacts{Boot: id}}}
+	ranOnBoot := func(id string) func(*fixture) {
+		return func(f *fixture) {
+			f.earlier = history{{Status: journal.Status{Run: "earlier"}, facts: planFacts{Boot: id}}}
 		}
 	}
+
 	type question struct{ isExpired, mayBeInstalled bool }
 	asks, expired := &question{}, &question{isExpired: true}
-	for _, tt := range []struct {
+	tests := []struct {
 		name    string
 		changes with
 		want    *question
@@ -44,26 +45,30 @@ func TestReaderNeedsConsentForAnUnreachableNode(t *testing.T) {
 		{"only armed", with{armed}, asks},
 		{"wiped and booted", with{erased, booted}, &question{mayBeInstalled: true}},
 		{"wiped and alive", with{erased, alive}, asks},
-		{"wiped, seems alive, but is off", with{erased, alive, off}, nil},
-		{"wiped and alive, without a BMC", with{erased, alive, off, noBMC}, asks},
-		{"consent", with{named}, nil},
-		{"old consent", with{named, func(s *scene) { s.member.ConsentAt = longAgo() }}, expired},
-		{"booted since", with{named, booted}, expired},
-		{"served since", with{named, kubeletReported("new", "Unknown", time.Now())}, expired},
-		{"alive since", with{named, alive}, expired},
-		{"alive before", with{named, alive, renewed}, nil},
-		{"responded to a run since", with{named, ranOnBoot("b")}, expired},
-		{"responded to a run before", with{named, ranOnBoot("b"), renewed}, nil},
-		{"unreachable in a run since", with{named, ranOnBoot("")}, nil},
-		{"installed before", with{named, spent, renewed}, nil},
-		{"unused permit from the consent", with{named, granted, forUnreachable}, nil},
-		{"used permit from the consent", with{named, spent, forUnreachable}, expired},
-		{"permit of another job since", with{named, granted, forUnreachable, byOtherJob}, expired},
-		{"responded for a permit since", with{named, granted}, expired},
-	} {
+		{"wiped, seems alive, but is off", with{erased, alive, bmcReportsOff}, nil},
+		{"wiped and alive, without a BMC", with{erased, alive, bmcReportsOff, noBMC}, asks},
+		{"consent", with{consented}, nil},
+		{"old consent", with{consented, func(f *fixture) { f.member.ConsentAt = longAgo() }}, expired},
+		{"booted since", with{consented, booted}, expired},
+		{"served since", with{consented, kubeletReported("new", "Unknown", time.Now())}, expired},
+		{"alive since", with{consented, alive}, expired},
+		{"alive before", with{consented, alive, renewed}, nil},
+		{"responded to a run since", with{consented, ranOnBoot("b")}, expired},
+		{"responded to a run before", with{consented, ranOnBoot("b"), renewed}, nil},
+		{"unreachable in a run since", with{consented, ranOnBoot("")}, nil},
+		{"installed before", with{consented, spent, renewed}, nil},
+		{"unused permit from the consent", with{consented, granted, forUnreachable}, nil},
+		{"used permit from the consent", with{consented, spent, forUnreachable}, expired},
+		{"permit of another job since", with{consented, granted, forUnreachable, byOtherJob}, expired},
+		{"responded for a permit since", with{consented, granted}, expired},
+	}
+
+	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			s := newScene(with{unreachable, current}, tt.changes)
-			err := s.settleConsent(s.readConsent(t.Context()))
+			f := newFixture(with{unreachable, freshConsent}, tt.changes)
+
+			err := f.settleConsent(f.readConsent(t.Context()))
+
 			if tt.want == nil {
 				require.NoError(t, err)
 				return
@@ -71,98 +76,161 @@ func TestReaderNeedsConsentForAnUnreachableNode(t *testing.T) {
 			var got *ConsentError
 			require.ErrorAs(t, err, &got)
 			require.ErrorIs(t, err, noResponse)
-			require.Equal(
-				t,
-				&UnreachableNode{Alive: s.facts.State.seemsAlive(), MayBeInstalled: tt.want.mayBeInstalled},
-				got.Unreachable,
-			)
+			want := &UnreachableNode{Alive: f.facts.State.seemsAlive(), MayBeInstalled: tt.want.mayBeInstalled}
+			require.Equal(t, want, got.Unreachable)
 			require.Equal(t, tt.want.isExpired, len(got.Expired) > 0)
 		})
 	}
-	s := newScene(with{unreachable, current, named, installerDown})
-	require.ErrorIs(t, s.readConsent(t.Context()), noResponse)
+
+	t.Run("installer down", func(t *testing.T) {
+		f := newFixture(with{unreachable, freshConsent, consented, installerDown})
+		require.ErrorIs(t, f.readConsent(t.Context()), noResponse)
+	})
 }
 
 func TestReaderAppliesADecisionToOneInstallation(t *testing.T) {
-	decides := func(s *scene) { s.member.Accepted = map[string]acceptance{LossOSDs: {}} }
-	choseLater := func(s *scene) { s.member.SerialAtChoice = s.permit.Grant }
-	gaveUpLater := func(s *scene) { s.member.Accepted[LossOSDs] = acceptance{Serial: s.permit.Grant} }
-	grantedAgain := func(s *scene) {
-		newest := s.permit.Newest
-		granted(s)
-		s.permit.Newest = newest
+	decides := func(f *fixture) { f.member.Accepted = map[string]acceptance{LossOSDs: {}} }
+	choseLater := func(f *fixture) { f.member.SerialAtChoice = f.permit.Grant }
+	gaveUpLater := func(f *fixture) { f.member.Accepted[LossOSDs] = acceptance{Serial: f.permit.Grant} }
+	grantedAgain := func(f *fixture) {
+		newest := f.permit.Newest
+		granted(f)
+		f.permit.Newest = newest
 	}
-	for _, tt := range []struct {
+
+	tests := []struct {
 		name                      string
 		changes                   with
 		keepsChoice, destroysOSDs bool
 		want                      error
 	}{
-		{"unused", with{granted}, true, true, nil},
-		{"erased, and still has its files", with{erased}, true, true, nil},
-		{"erased", with{erased, needsRestore}, false, true, nil},
-		{"unused, without files", with{granted, needsRestore}, true, true, nil},
-		{"files chosen after the erase", with{erased, needsRestore, choseLater}, true, true, nil},
-		{"erased by another job", with{erased, needsRestore, byOtherJob}, true, true, refused},
-		{"erased by a wipe job", with{erased, needsRestore, forOp(OpWipe)}, true, true, nil},
-		{"installed", with{spent}, false, false, nil},
-		{"installed under an earlier permit", with{spent, grantedAgain}, false, false, nil},
-		{"files chosen after the installation", with{spent, choseLater}, true, false, nil},
-		{"OSDs given up after the installation", with{spent, gaveUpLater}, false, true, nil},
-		{"installed, and to be finished", with{spent, finishes}, false, true, nil},
-		{"installed, without files", with{spent, needsRestore}, false, true, nil},
-		{"installed, and unreachable", with{spent, needsRestore, unreachable}, false, false, nil},
-		{"installed outside a job", with{spent, withoutJobs, gaveUpLater}, true, true, refused},
-		{"another job has a permit", with{granted, byOtherJob}, true, true, nil},
-		{"another job has installed", with{spent, byOtherJob}, true, false, refused},
-		{"files chosen after another job", with{spent, byOtherJob, choseLater}, true, false, nil},
-		{"no files chosen", with{spent, byOtherJob, chosen("")}, false, false, nil},
-	} {
+		{name: "unused", changes: with{granted}, keepsChoice: true, destroysOSDs: true, want: nil},
+		{
+			name:         "erased, and still has its files",
+			changes:      with{erased},
+			keepsChoice:  true,
+			destroysOSDs: true,
+			want:         nil,
+		},
+		{name: "erased", changes: with{erased, needsRestore}, destroysOSDs: true, want: nil},
+		{
+			name:         "unused, without files",
+			changes:      with{granted, needsRestore},
+			keepsChoice:  true,
+			destroysOSDs: true,
+			want:         nil,
+		},
+		{
+			name:         "files chosen after the erase",
+			changes:      with{erased, needsRestore, choseLater},
+			keepsChoice:  true,
+			destroysOSDs: true,
+			want:         nil,
+		},
+		{
+			name:         "erased by another job",
+			changes:      with{erased, needsRestore, byOtherJob},
+			keepsChoice:  true,
+			destroysOSDs: true,
+			want:         refused,
+		},
+		{
+			name:         "erased by a wipe job",
+			changes:      with{erased, needsRestore, forOp(OpWipe)},
+			keepsChoice:  true,
+			destroysOSDs: true,
+			want:         nil,
+		},
+		{name: "installed", changes: with{spent}, want: nil},
+		{name: "installed under an earlier permit", changes: with{spent, grantedAgain}, want: nil},
+		{name: "files chosen after the installation", changes: with{spent, choseLater}, keepsChoice: true, want: nil},
+		{
+			name:         "OSDs given up after the installation",
+			changes:      with{spent, gaveUpLater},
+			destroysOSDs: true,
+			want:         nil,
+		},
+		{name: "installed, and to be finished", changes: with{spent, onlyFinishes}, destroysOSDs: true, want: nil},
+		{name: "installed, without files", changes: with{spent, needsRestore}, destroysOSDs: true, want: nil},
+		{name: "installed, and unreachable", changes: with{spent, needsRestore, unreachable}, want: nil},
+		{
+			name:         "installed outside a job",
+			changes:      with{spent, withoutJobs, gaveUpLater},
+			keepsChoice:  true,
+			destroysOSDs: true,
+			want:         refused,
+		},
+		{
+			name:         "another job has a permit",
+			changes:      with{granted, byOtherJob},
+			keepsChoice:  true,
+			destroysOSDs: true,
+			want:         nil,
+		},
+		{name: "another job has installed", changes: with{spent, byOtherJob}, keepsChoice: true, want: refused},
+		{
+			name:        "files chosen after another job",
+			changes:     with{spent, byOtherJob, choseLater},
+			keepsChoice: true,
+			want:        nil,
+		},
+		{name: "no files chosen", changes: with{spent, byOtherJob, backupChosen("")}, want: nil},
+	}
+
+	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			s := newScene(with{decides, chosen(NoFiles), accepted(LossOSDs)}, tt.changes)
-			require.ErrorIs(t, s.readConsent(t.Context()), tt.want)
-			require.Equal(t, tt.keepsChoice, s.spec.consent().Backup != "")
-			require.Equal(t, tt.destroysOSDs, s.spec.destroysOSDs())
+			f := newFixture(with{decides, backupChosen(NoFiles), accepted(LossOSDs)}, tt.changes)
+
+			require.ErrorIs(t, f.readConsent(t.Context()), tt.want)
+
+			require.Equal(t, tt.keepsChoice, f.spec.consent().Backup != "")
+			require.Equal(t, tt.destroysOSDs, f.spec.destroysOSDs())
 		})
 	}
 }
 
 func TestReaderLeavesTheInstallationOfAnotherJob(t *testing.T) {
-	for _, tt := range []struct {
+	tests := []struct {
 		name, installedBy, seenBy string
 		serialAtConsent           int // the grant has 1, and the installation 3
 		want                      error
 	}{
-		{"own installation", "job", "job", 0, nil},
-		{"installed before the job", "other", "other", 3, nil},
-		{"finished since", "other", "other", 1, refused},
-		{"found partially rebuilt", "other", "job", 1, nil},
-		{"begun since", "other", "job", 0, refused},
-	} {
-		s := newScene(with{spent})
-		s.permit.Newest.Job, s.permit.Newest.SeenBy = tt.installedBy, tt.seenBy
-		s.member.SerialAtConsent = tt.serialAtConsent
-		require.ErrorIs(t, s.evidence().checkNotRebuiltByOtherJob(), tt.want, tt.name)
+		{name: "own installation", installedBy: "job", seenBy: "job", serialAtConsent: 0, want: nil},
+		{name: "installed before the job", installedBy: "other", seenBy: "other", serialAtConsent: 3, want: nil},
+		{name: "finished since", installedBy: "other", seenBy: "other", serialAtConsent: 1, want: refused},
+		{name: "found partially rebuilt", installedBy: "other", seenBy: "job", serialAtConsent: 1, want: nil},
+		{name: "begun since", installedBy: "other", seenBy: "job", serialAtConsent: 0, want: refused},
+	}
+
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			f := newFixture(with{spent})
+			f.permit.Newest.Job, f.permit.Newest.SeenBy = tt.installedBy, tt.seenBy
+			f.member.SerialAtConsent = tt.serialAtConsent
+
+			require.ErrorIs(t, f.evidence().checkNotRebuiltByOtherJob(), tt.want)
+		})
 	}
 }
 
 func TestReaderNeedsNewConsentForASecondErase(t *testing.T) {
-	updated := func(s *scene) { s.member.HasLaterConsent = true }
-	renewed := func(s *scene) { s.member.SerialAtConsent = s.permit.Grant }
-	asksForConsent := func(s *scene) { s.open.Unreachable = &UnreachableNode{} }
-	runs := func(installed string) func(*scene) { return func(s *scene) { s.inspected.Installed = installed } }
+	updated := func(f *fixture) { f.member.HasLaterConsent = true }
+	renewed := func(f *fixture) { f.member.SerialAtConsent = f.permit.Grant }
+	asksForConsent := func(f *fixture) { f.open.Unreachable = &UnreachableNode{} }
+	runs := func(installed string) func(*fixture) { return func(f *fixture) { f.inspected.Installed = installed } }
 	osds := accepted(LossOSDs)
-	recordedAt := func(serial int) func(*scene) { // the grant has serial 1
-		return func(s *scene) { s.member.Accepted = map[string]acceptance{LossOSDs: {Serial: serial}} }
+	recordedAt := func(serial int) func(*fixture) { // the grant has serial 1
+		return func(f *fixture) { f.member.Accepted = map[string]acceptance{LossOSDs: {Serial: serial}} }
 	}
-	grantedAgain := func(s *scene) { s.permit.Stage, s.permit.Grant = permit.Granted, 4 }
+	grantedAgain := func(f *fixture) { f.permit.Stage, f.permit.Grant = permit.Granted, 4 }
 	stops := errInstalledByThisJob
-	readerRows{
+
+	tests := plannerCases{
 		"first erase":              {nil, nil},
 		"installed":                {with{spent}, stops},
 		"installed by another job": {with{spent, byOtherJob}, nil},
 		"installed outside a job":  {with{spent, withoutJobs}, nil},
-		"only to be finished":      {with{spent, finishes}, nil},
+		"only to be finished":      {with{spent, onlyFinishes}, nil},
 
 		"unreachable, asks for consent":         {with{spent, unreachable, asksForConsent}, nil},
 		"unreachable, consent after the grant":  {with{spent, unreachable, updated, renewed}, nil},
@@ -184,18 +252,22 @@ func TestReaderNeedsNewConsentForASecondErase(t *testing.T) {
 		"booted, and unreachable":   {with{armed, booted, unreachable}, nil},
 		"booted before the arming":  {with{granted, booted}, nil},
 		"armed, and not booted":     {with{armed}, nil},
-	}.run(t, func(s *scene, _ context.Context) error {
-		return s.evidence().checkNotInstalledByThisJob()
+	}
+
+	tests.run(t, func(f *fixture, _ context.Context) error {
+		return f.evidence().checkNotInstalledByThisJob()
 	}, runs("new"))
 }
 
 func TestReaderGivesNoConsentToEraseANewInstallation(t *testing.T) {
-	readerRows{
+	tests := plannerCases{
 		"not installed":            {nil, nil},
 		"installed by the job":     {with{spent}, errInstalledByThisJob},
 		"installed by another job": {with{spent, byOtherJob}, refused},
-	}.run(t, func(r *scene, ctx context.Context) error {
-		_, err := r.readConsentToErase(ctx)
+	}
+
+	tests.run(t, func(f *fixture, ctx context.Context) error {
+		_, err := f.readConsentToErase(ctx)
 		return err
 	})
 }
@@ -208,49 +280,59 @@ type kubeletReport struct {
 
 func (k kubeletReport) Node(context.Context, string) (kube.Node, error) { return k.node, nil }
 
-func kubeletReported(boot, ready string, since time.Time) func(*scene) {
+func kubeletReported(boot, ready string, since time.Time) func(*fixture) {
 	node := kube.Node{BootID: boot, Conditions: []kube.Condition{{Type: "Ready", Status: ready, Since: since}}}
-	return func(s *scene) { s.site.Kube = kubeletReport{node: node} }
+	return func(f *fixture) { f.site.Kube = kubeletReport{node: node} }
 }
 
 func TestReaderAppliesAChoiceOfCurrentFilesUntilTheyAreErased(t *testing.T) {
-	chosenAt := func(serial int) func(*scene) { return func(s *scene) { s.member.SerialAtChoice = serial } }
-	for name, tt := range map[string]struct {
+	chosenAt := func(serial int) func(*fixture) { return func(f *fixture) { f.member.SerialAtChoice = serial } }
+	tests := map[string]struct {
 		changes with
 		holds   bool
 	}{
-		"nothing erased":         {with{granted, chosenAt(1)}, true},
-		"chosen before the wipe": {with{erased, chosenAt(1)}, false},
-		"chosen after the wipe":  {with{erased, chosenAt(2)}, true},
-		"chosen for a restore":   {with{erased, chosenAt(1), forOp(OpRestore)}, true},
-	} {
-		s := newScene(with{chosen(CurrentFiles)}, tt.changes)
-		s.facts.Permits = &permit.Facts{Serial: s.permit.Serial}
-		require.NoError(t, s.readConsent(t.Context()), name)
-		require.Equal(t, tt.holds, s.spec.consent().Backup == CurrentFiles, name)
+		"nothing erased":         {changes: with{granted, chosenAt(1)}, holds: true},
+		"chosen before the wipe": {changes: with{erased, chosenAt(1)}},
+		"chosen after the wipe":  {changes: with{erased, chosenAt(2)}, holds: true},
+		"chosen for a restore":   {changes: with{erased, chosenAt(1), forOp(OpRestore)}, holds: true},
+	}
+
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			f := newFixture(with{backupChosen(CurrentFiles)}, tt.changes)
+			f.facts.Permits = &permit.Facts{Serial: f.permit.Serial}
+
+			require.NoError(t, f.readConsent(t.Context()))
+			require.Equal(t, tt.holds, f.spec.consent().Backup == CurrentFiles)
+		})
 	}
 }
 
 func TestReaderRefusesTheAcceptanceOfAnUnlistedLoss(t *testing.T) {
-	readerRows{
-		"listed":     {with{func(s *scene) { s.facts.Contents.Survey.Redundancy = "raid5" }}, nil},
+	tests := plannerCases{
+		"listed":     {with{func(f *fixture) { f.facts.Contents.Survey.Redundancy = "raid5" }}, nil},
 		"not listed": {nil, lifecycle.Invalid},
-		"up to date": {with{func(s *scene) { s.facts.UpToDate = true }}, nil},
-	}.run(t, thenCheckConsent(), accepted(lossMirror))
+		"up to date": {with{func(f *fixture) { f.facts.UpToDate = true }}, nil},
+	}
+
+	tests.run(t, thenCheckConsent(), accepted(lossMirror))
 }
 
 func TestReaderRecordsAServiceMarkWhileTheInstallationIsIntact(t *testing.T) {
-	byInstaller := func(s *scene) { s.facts.InstallerErases = true }
+	byInstaller := func(f *fixture) { f.facts.InstallerErases = true }
 	since := longAgo()
-	s := newScene(with{byInstaller, kubeletReported("b", "True", since)})
-	require.NoError(t, s.readConsent(t.Context()))
-	require.NotZero(t, s.facts.Service.ReadAt)
-	want := serviceMark{ReadAt: s.facts.Service.ReadAt, Boot: "b", Ready: "True", Since: since}
-	require.Equal(t, want, s.facts.Service)
+	f := newFixture(with{byInstaller, kubeletReported("b", "True", since)})
 
-	for name, changes := range map[string]with{"the run wipes": nil, "installed already": {byInstaller, finishes}} {
-		s := newScene(changes)
-		require.NoError(t, s.readConsent(t.Context()), name)
-		require.Zero(t, s.facts.Service, name)
+	require.NoError(t, f.readConsent(t.Context()))
+	require.NotZero(t, f.facts.Service.ReadAt)
+	want := serviceMark{ReadAt: f.facts.Service.ReadAt, Boot: "b", Ready: "True", Since: since}
+	require.Equal(t, want, f.facts.Service)
+
+	for name, changes := range map[string]with{"the run wipes": nil, "installed already": {byInstaller, onlyFinishes}} {
+		t.Run(name, func(t *testing.T) {
+			f := newFixture(changes)
+			require.NoError(t, f.readConsent(t.Context()))
+			require.Zero(t, f.facts.Service)
+		})
 	}
 }

@@ -18,39 +18,40 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/volume"
 )
 
-func (s *scene) lossIDs() string {
+func (f *fixture) lossIDs() string {
 	var ids []string
-	for _, loss := range s.evidence().listLosses() {
+	for _, loss := range f.evidence().listLosses() {
 		ids = append(ids, loss.ID)
 	}
 	return strings.Join(ids, " ")
 }
 
 func TestReaderListsLosses(t *testing.T) {
-	upToDate := func(s *scene) { s.facts.UpToDate = true }
-	data := func(s *scene) { s.facts.Contents.Survey.Data = []disk.Content{{Name: "db", Path: "/srv/db"}} }
-	saved := func(s *scene) { s.files.Last.Paths = []string{"srv"} }
-	mounts := func(target, uuid string) func(*scene) {
-		return func(s *scene) { s.facts.Contents.Mounts = []disk.Mount{{Target: target, UUID: uuid}} }
+	upToDate := func(f *fixture) { f.facts.UpToDate = true }
+	data := func(f *fixture) { f.facts.Contents.Survey.Data = []disk.Content{{Name: "db", Path: "/srv/db"}} }
+	saved := func(f *fixture) { f.files.Last.Paths = []string{"srv"} }
+	mounts := func(target, uuid string) func(*fixture) {
+		return func(f *fixture) { f.facts.Contents.Mounts = []disk.Mount{{Target: target, UUID: uuid}} }
 	}
-	newBackup := func(s *scene) { s.facts.Source, s.facts.Backup, s.facts.Record.Paths = "new", "new", []string{"srv"} }
-	olderBackup := func(paths ...string) func(*scene) {
-		return func(s *scene) { s.facts.Source, s.savedPaths = "older", paths }
+	newBackup := func(f *fixture) { f.facts.Source, f.facts.Backup, f.facts.Record.Paths = "new", "new", []string{"srv"} }
+	olderBackup := func(paths ...string) func(*fixture) {
+		return func(f *fixture) { f.facts.Source, f.savedPaths = "older", paths }
 	}
-	unrestored := func(s *scene) { s.facts.NeedsRestore = true }
-	raid := func(mirror, planned int) func(*scene) {
-		return func(s *scene) {
-			s.facts.Contents.Survey, s.facts.Mirror = disk.Survey{Redundancy: "raid", Mirror: mirror}, planned
+	unrestored := func(f *fixture) { f.facts.NeedsRestore = true }
+	raid := func(mirror, planned int) func(*fixture) {
+		return func(f *fixture) {
+			f.facts.Contents.Survey, f.facts.Mirror = disk.Survey{Redundancy: "raid", Mirror: mirror}, planned
 		}
 	}
-	hadMirror := func(s *scene) { s.files.Last.Mirror = 2 }
-	unenforced := func(s *scene) { s.facts.InstallerErases = true }
-	secondDisk := func(s *scene) { s.facts.Kept = []disk.Disk{{ID: "wwn-b"}} }
-	riskyImage := func(s *scene) { s.facts.RisksOSDs = true }
-	unseen := func(s *scene) { s.permit.LastSeen = longAgo() }
-	noBMC := func(s *scene) { s.facts.NoBMC = true }
-	knownBoard := func(s *scene) { s.files.Last.UUID = "u" }
-	for _, tt := range []struct {
+	hadMirror := func(f *fixture) { f.files.Last.Mirror = 2 }
+	unenforced := func(f *fixture) { f.facts.InstallerErases = true }
+	secondDisk := func(f *fixture) { f.facts.Kept = []disk.Disk{{ID: "wwn-b"}} }
+	riskyImage := func(f *fixture) { f.facts.RisksOSDs = true }
+	unseen := func(f *fixture) { f.permit.LastSeen = longAgo() }
+	noBMC := func(f *fixture) { f.facts.NoBMC = true }
+	knownBoard := func(f *fixture) { f.files.Last.UUID = "u" }
+
+	tests := []struct {
 		name    string
 		changes with
 		want    string
@@ -58,7 +59,7 @@ func TestReaderListsLosses(t *testing.T) {
 		{"healthy", nil, ""},
 		{"data", with{data}, "data:db"},
 		{"data, reboot", with{data, reboots}, ""},
-		{"data, installed already", with{data, finishes}, ""},
+		{"data, installed already", with{data, onlyFinishes}, ""},
 		{"data, up to date", with{data, upToDate}, ""},
 		{"data in the new backup", with{data, newBackup}, ""},
 		{"data beneath a kept mount", with{data, newBackup, mounts("/srv", "u")}, "data:db"},
@@ -71,57 +72,62 @@ func TestReaderListsLosses(t *testing.T) {
 		{"RAID5", with{raid(0, 0)}, "mirror"},
 		{"RAID5, reboot", with{raid(0, 0), reboots}, ""},
 		{"mirror is lost in a second rebuild", with{hadMirror, raid(2, 0)}, "mirror"},
-		{"new mirror awaits its check", with{finishes, hadMirror}, ""},
-		{"new mirror is given up", with{finishes, hadMirror, accepted("mirror")}, "mirror"},
-		{"no mirror to give up", with{finishes, accepted("mirror")}, ""},
+		{"new mirror awaits its check", with{onlyFinishes, hadMirror}, ""},
+		{"new mirror is given up", with{onlyFinishes, hadMirror, accepted("mirror")}, "mirror"},
+		{"no mirror to give up", with{onlyFinishes, accepted("mirror")}, ""},
 
 		{"second disk", with{secondDisk}, ""},
 		{"unprotected disk", with{secondDisk, unenforced}, "disk:wwn-b"},
-		{"unprotected disk, installed already", with{secondDisk, unenforced, finishes}, ""},
-		{"mount with state, installed already", with{mounts("/var", "u"), finishes}, ""},
-		{"mount without a UUID, installed already", with{mounts("/srv", ""), finishes}, ""},
+		{"unprotected disk, installed already", with{secondDisk, unenforced, onlyFinishes}, ""},
+		{"mount with state, installed already", with{mounts("/var", "u"), onlyFinishes}, ""},
+		{"mount without a UUID, installed already", with{mounts("/srv", ""), onlyFinishes}, ""},
 
 		{"late writes", with{saved, accepted("writes:/srv/log")}, "writes:/srv/log"},
 		{"late writes outside the backup", with{accepted("writes:/srv/log")}, ""},
 		{"late writes, reboot", with{saved, accepted("writes:/srv/log"), reboots}, ""},
 		{"attributes", with{saved, accepted("attributes:/srv")}, "attributes:/srv"},
-		{"action", with{func(s *scene) { s.facts.ActionLosses = []Loss{{ID: "a/flag"}} }}, "action:a/flag"},
+		{"action", with{func(f *fixture) { f.facts.ActionLosses = []Loss{{ID: "a/flag"}} }}, "action:a/flag"},
 
-		{"destroyed OSDs", with{func(s *scene) { s.facts.OSDs = &ceph.OSDs{All: []int{1}} }}, "osds"},
+		{"destroyed OSDs", with{func(f *fixture) { f.facts.OSDs = &ceph.OSDs{All: []int{1}} }}, "osds"},
 		{"risky image", with{riskyImage}, ""},
 		{"risky image, unreachable", with{riskyImage, unreachable, granted}, "osds"},
-		{"risky image, installed already", with{riskyImage, unreachable, finishes}, ""},
+		{"risky image, installed already", with{riskyImage, unreachable, onlyFinishes}, ""},
 		{"risky image, just wiped", with{riskyImage, unreachable, erased}, ""},
 		{"risky image, wiped long ago", with{riskyImage, unreachable, erased, unseen}, "osds"},
 
 		{"worker without a BMC", with{noBMC}, ""},
 		{"unknown board", with{noBMC, unreachable}, "board"},
 		{"known board", with{noBMC, unreachable, knownBoard}, ""},
-		{"unverified outlet", with{func(s *scene) { s.facts.Switch.Doubt = "no label" }}, "outlet"},
+		{"unverified outlet", with{func(f *fixture) { f.facts.Switch.Doubt = "no label" }}, "outlet"},
 		{"master", with{inRole(Master)}, ""},
 		{"master without a BMC", with{inRole(Master), noBMC}, "restart"},
 		{"master without a BMC, reboot", with{inRole(Master), noBMC, reboots}, ""},
-	} {
-		require.Equal(t, tt.want, newScene(tt.changes).lossIDs(), tt.name)
+	}
+
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			require.Equal(t, tt.want, newFixture(tt.changes).lossIDs())
+		})
 	}
 }
 
 func TestLossesHaveThePartsThatShowTheirGrowth(t *testing.T) {
-	s := newScene()
-	s.facts.InstallerErases = true
-	s.facts.System, s.facts.Kept = []disk.Disk{{ID: "wwn-a"}}, []disk.Disk{{ID: "wwn-b"}}
-	s.facts.Contents.Survey.Data = []disk.Content{
+	f := newFixture()
+	f.facts.InstallerErases = true
+	f.facts.System, f.facts.Kept = []disk.Disk{{ID: "wwn-a"}}, []disk.Disk{{ID: "wwn-b"}}
+	f.facts.Contents.Survey.Data = []disk.Content{
 		{Name: "/srv", Identity: "first", Disks: []string{"wwn-a"}},
 		{Name: "/data", Identity: "second", Disks: []string{"wwn-b"}},
 	}
-	s.facts.OSDs = &ceph.OSDs{All: []int{1, 2}}
-	s.facts.Switch.Doubt, s.facts.Node.BMC = "no label", "pdu/3"
-	s.volumes = []volume.Volume{{Name: "db", UID: "uid", Claim: "shop/db"}}
+	f.facts.OSDs = &ceph.OSDs{All: []int{1, 2}}
+	f.facts.Switch.Doubt, f.facts.Node.BMC = "no label", "pdu/3"
+	f.volumes = []volume.Volume{{Name: "db", UID: "uid", Claim: "shop/db"}}
 
 	parts := map[string][]string{}
-	for _, loss := range s.evidence().listLosses() {
+	for _, loss := range f.evidence().listLosses() {
 		parts[loss.ID] = loss.Parts
 	}
+
 	require.Equal(t, map[string][]string{
 		"volume:db": {"uid", "shop/db"}, "data:/srv": {"first"}, "disk:wwn-b": {"second"},
 		"osds": {"1", "2"}, "outlet": {"pdu/3"},
@@ -143,13 +149,13 @@ func (kubeWithVolumes) Pods(context.Context, kube.PodQuery) (kube.PodList, error
 }
 
 // localVolume gives the node the bound volume db, whose directory is in the given state.
-func localVolume(state string) func(*scene) {
+func localVolume(state string) func(*fixture) {
 	const text = `{"spec": {"local": {"path": "/data/db"}}, "status": {"phase": "Bound"}}`
-	return func(s *scene) {
-		s.site.Kube = kubeWithVolumes{volumes: []kube.Object{{Meta: kube.Meta{Name: "db"}, JSON: []byte(text)}}}
-		s.site.Exec = stub.Runner(func(cmd lifecycle.Command) (string, error) {
+	return func(f *fixture) {
+		f.site.Kube = kubeWithVolumes{volumes: []kube.Object{{Meta: kube.Meta{Name: "db"}, JSON: []byte(text)}}}
+		f.site.Exec = stub.Runner(func(cmd lifecycle.Command) (string, error) {
 			if cmd.Name != "ncn.volumes" {
-				return s.outputs[cmd.Name], s.nodeErr
+				return f.outputs[cmd.Name], f.nodeErr
 			}
 			_, err := io.WriteString(cmd.Stdout, state+" /data/db\n")
 			return "", err
@@ -157,53 +163,59 @@ func localVolume(state string) func(*scene) {
 	}
 }
 
-func volumeIsOnlyInBackup(s *scene) {
-	localVolume("absent")(s)
-	needsRestore(s)
-	s.files.Source, s.files.Last.Paths = backup.Prefix("w1", longAgo(), "run"), []string{"data"}
-	s.files.Backups = []backup.Summary{{Prefix: s.files.Source}}
+func volumeIsOnlyInBackup(f *fixture) {
+	localVolume("absent")(f)
+	needsRestore(f)
+	f.files.Source, f.files.Last.Paths = backup.Prefix("w1", longAgo(), "run"), []string{"data"}
+	f.files.Backups = []backup.Summary{{Prefix: f.files.Source}}
 }
 
 func TestReaderListsVolumesThatOtherFilesWouldNotRestore(t *testing.T) {
-	otherFiles := func(s *scene) {
-		s.facts.Source, s.facts.SourceIsChosen, s.facts.Record = NoFiles, true, s.files.Last
+	otherFiles := func(f *fixture) {
+		f.facts.Source, f.facts.SourceIsChosen, f.facts.Record = NoFiles, true, f.files.Last
 	}
-	unreadable := func(s *scene) { s.backups.GetErr = lifecycle.Denied }
-	readerRows{
+	unreadable := func(f *fixture) { f.backups.GetErr = lifecycle.Denied }
+	tests := plannerCases{
 		"other files":         {nil, refused},
 		"loss accepted":       {with{accepted("volume:db")}, nil},
-		"its own backup":      {with{func(s *scene) { s.facts.Source = s.files.Source }}, nil},
-		"no choice":           {with{func(s *scene) { s.facts.SourceIsChosen = false }}, nil},
-		"restored":            {with{func(s *scene) { s.files.OnNode = true }}, nil},
+		"its own backup":      {with{func(f *fixture) { f.facts.Source = f.files.Source }}, nil},
+		"no choice":           {with{func(f *fixture) { f.facts.SourceIsChosen = false }}, nil},
+		"restored":            {with{func(f *fixture) { f.files.OnNode = true }}, nil},
 		"volume has data":     {with{localVolume("data")}, nil},
 		"unreachable":         {with{unreachable}, nil},
 		"storage node":        {with{inRole(Storage)}, nil},
 		"store denies access": {with{unreadable}, lifecycle.Denied},
-		"backup was removed":  {with{unreadable, func(s *scene) { s.files.Backups = nil }}, refused},
-	}.run(t, thenCheckConsent((*scene).readUnrestoredVolumes), volumeIsOnlyInBackup, otherFiles)
+		"backup was removed":  {with{unreadable, func(f *fixture) { f.files.Backups = nil }}, refused},
+	}
+
+	tests.run(t, thenCheckConsent((*fixture).readUnrestoredVolumes), volumeIsOnlyInBackup, otherFiles)
 }
 
 func TestReaderKeepsANodeWithUnrestoredVolumesOutOfService(t *testing.T) {
-	marked := func(stage string) func(*scene) {
-		return func(s *scene) { s.outputs["ncn.inspect"] += "files " + stage + "\n" }
+	marked := func(stage string) func(*fixture) {
+		return func(f *fixture) { f.outputs["ncn.inspect"] += "files " + stage + "\n" }
 	}
-	readerRows{
+	tests := plannerCases{
 		"restore was interrupted":   {with{marked(files.Restoring)}, refused},
 		"volume has data":           {with{marked(files.Restoring), localVolume("data")}, nil},
 		"emptied after the restore": {with{marked(files.Restored)}, nil},
 		"node is unreachable":       {with{failsToList}, noResponse},
 		"store down":                {with{storeDown}, noResponse},
-	}.run(t, thenCheckConsent((*scene).readVolumesAwaitingRestore), volumeIsOnlyInBackup)
+	}
+
+	tests.run(t, thenCheckConsent((*fixture).readVolumesAwaitingRestore), volumeIsOnlyInBackup)
 }
 
 func TestReaderOpensAnOlderBackupOnlyIfDataDependOnIt(t *testing.T) {
-	hasVolume := func(s *scene) { s.volumes = []volume.Volume{{Name: "db"}} }
-	lacksVolume := func(s *scene) { s.unrestored = []volume.Volume{{Name: "db"}} }
+	hasVolume := func(f *fixture) { f.volumes = []volume.Volume{{Name: "db"}} }
+	lacksVolume := func(f *fixture) { f.unrestored = []volume.Volume{{Name: "db"}} }
 	const opens = lifecycle.NotFound // the store is empty
-	readerRows{
+	tests := plannerCases{
 		"no data":           {nil, nil},
 		"erased volume":     {with{hasVolume}, opens},
-		"installed already": {with{hasVolume, finishes}, nil},
-		"unrestored volume": {with{lacksVolume, finishes}, opens},
-	}.run(t, (*scene).readSavedPaths, func(s *scene) { s.facts.Source = backup.Prefix("w1", longAgo(), "run") })
+		"installed already": {with{hasVolume, onlyFinishes}, nil},
+		"unrestored volume": {with{lacksVolume, onlyFinishes}, opens},
+	}
+
+	tests.run(t, (*fixture).readSavedPaths, func(f *fixture) { f.facts.Source = backup.Prefix("w1", longAgo(), "run") })
 }

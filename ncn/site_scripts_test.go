@@ -12,8 +12,10 @@ import (
 // The scripts are POSIX shell, as the shell of this machine reads it.
 func TestScriptsParse(t *testing.T) {
 	for name, script := range ncn.Scripts() {
-		require.NotEmpty(t, script, name)
-		out, err := exec.CommandContext(t.Context(), "/bin/sh", "-n", "-c", script).CombinedOutput()
-		require.NoError(t, err, "%s: %s", name, out)
+		t.Run(name, func(t *testing.T) {
+			require.NotEmpty(t, script)
+			out, err := exec.CommandContext(t.Context(), "/bin/sh", "-n", "-c", script).CombinedOutput()
+			require.NoError(t, err, "%s", out)
+		})
 	}
 }

@@ -16,12 +16,12 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// singleNodeKube has the scene's Node and the lock table. It accepts writes, and drops them.
+// singleNodeKube has the fixture's Node and the lock table. It accepts writes, and drops them.
 type singleNodeKube struct {
 	kube.API
-	node               kube.Node
-	table              disruption.Table
-	nodeErr, recordErr error
+	node              kube.Node
+	table             disruption.Table
+	nodeErr, tableErr error
 }
 
 func (k singleNodeKube) Node(context.Context, string) (kube.Node, error) {
@@ -34,78 +34,95 @@ func (k singleNodeKube) Node(context.Context, string) (kube.Node, error) {
 func (k singleNodeKube) Objects(context.Context, kube.ObjectQuery) ([]kube.Object, error) {
 	record, _ := json.Marshal(k.table)
 	manifest := fmt.Appendf(nil, `{"data":{"locks.json":%q}}`, record)
-	return []kube.Object{{Meta: kube.Meta{UID: "record"}, JSON: manifest}}, k.recordErr
+	return []kube.Object{{Meta: kube.Meta{UID: "record"}, JSON: manifest}}, k.tableErr
 }
 
 func (singleNodeKube) UpdateObject(context.Context, kube.ObjectQuery, json.RawMessage) error {
 	return nil
 }
 
-// newReadyScene returns a scene whose node is ready in Kubernetes, and has a BMC.
-func newReadyScene(changes ...with) *scene {
-	ready := func(s *scene) {
-		s.facts.Node.BMC = "bmc"
-		s.site.Kube = &singleNodeKube{node: kube.Node{
+// newReadyFixture returns a fixture whose node is ready in Kubernetes, and has a BMC.
+func newReadyFixture(changes ...with) *fixture {
+	ready := func(f *fixture) {
+		f.facts.Node.BMC = "bmc"
+		f.site.Kube = &singleNodeKube{node: kube.Node{
 			Meta: kube.Meta{Name: "w1", UID: "old"}, Conditions: []kube.Condition{{Type: "Ready", Status: "True"}},
 		}}
 	}
-	return newScene(append([]with{{ready}}, changes...)...)
+	return newFixture(append([]with{{ready}}, changes...)...)
 }
 
-func (s *scene) singleNodeKube() *singleNodeKube { return s.site.Kube.(*singleNodeKube) }
+func (f *fixture) singleNodeKube() *singleNodeKube { return f.site.Kube.(*singleNodeKube) }
 
-func kubeNodeNotReady(s *scene)   { s.singleNodeKube().node.Conditions = nil }
-func kubeNodeCordoned(s *scene)   { s.singleNodeKube().node.Unschedulable = true }
-func kubeNodeDeleted(s *scene)    { s.singleNodeKube().nodeErr = lifecycle.NotFound }
-func kubeNodeUnreadable(s *scene) { s.singleNodeKube().nodeErr = noResponse }
-func noKubeClient(s *scene)       { s.site.Kube = nil }
-func bmcReportsOff(s *scene)      { s.site.Power = stubBMC{state: power.Off} }
+func kubeNodeNotReady(f *fixture)   { f.singleNodeKube().node.Conditions = nil }
+func kubeNodeCordoned(f *fixture)   { f.singleNodeKube().node.Unschedulable = true }
+func kubeNodeDeleted(f *fixture)    { f.singleNodeKube().nodeErr = lifecycle.NotFound }
+func kubeNodeUnreadable(f *fixture) { f.singleNodeKube().nodeErr = noResponse }
+func noKubeClient(f *fixture)       { f.site.Kube = nil }
+func bmcReportsOff(f *fixture)      { f.site.Power = stubBMC{state: power.Off} }
 
-func loginFailsWith(err error) func(*scene) { return func(s *scene) { s.nodeErr = err } }
+func loginFailsWith(err error) func(*fixture) { return func(f *fixture) { f.nodeErr = err } }
 
-func inspectPrints(line string) func(*scene) {
-	return func(s *scene) { s.outputs["ncn.inspect"] += line + "\n" }
+func inspectPrints(line string) func(*fixture) {
+	return func(f *fixture) { f.outputs["ncn.inspect"] += line + "\n" }
 }
 
 // cephPrints makes the node a storage node, and adds another that reports its status.
-func cephPrints(status string) func(*scene) {
-	return func(s *scene) {
-		s.facts.Node.Role = lifecycle.Storage
-		s.site.Inventory = lifecycle.StaticInventory{s.facts.Node, {Name: "s2", Role: lifecycle.Storage}}
-		s.outputs["ncn.ceph-status"] = "health HEALTH_OK\n" + status + "\n"
+func cephPrints(status string) func(*fixture) {
+	return func(f *fixture) {
+		f.facts.Node.Role = lifecycle.Storage
+		f.site.Inventory = lifecycle.StaticInventory{f.facts.Node, {Name: "s2", Role: lifecycle.Storage}}
+		f.outputs["ncn.ceph-status"] = "health HEALTH_OK\n" + status + "\n"
 	}
 }
 
-func (s *scene) probeState(ctx context.Context) state {
-	return prober{site: s.site, node: s.facts.Node, sources: fromBMC | fromCluster | fromInstaller}.probe(ctx).state()
+func (f *fixture) probeState(ctx context.Context) state {
+	return prober{site: f.site, node: f.facts.Node, sources: fromBMC | fromCluster | fromInstaller}.probe(ctx).state()
 }
 
 func TestProbeTellsADeadNodeFromAnUnreachableOne(t *testing.T) {
 	denied, timesOut := loginFailsWith(lifecycle.Denied), loginFailsWith(lifecycle.Timeout)
-	noBMC := func(s *scene) { s.facts.Node.BMC = "" }
-	hasXName := func(s *scene) { s.facts.Node.XName, s.site.Platform.IdentityFile = "x1", "/etc/xname" }
-	for name, tt := range map[string]struct {
+	noBMC := func(f *fixture) { f.facts.Node.BMC = "" }
+	hasXName := func(f *fixture) { f.facts.Node.XName, f.site.Platform.IdentityFile = "x1", "/etc/xname" }
+	tests := map[string]struct {
 		changes            with
 		reach              Reachability
 		serves, seemsAlive bool
 	}{
-		"healthy":               {nil, NodeReachable, true, false},
-		"no login":              {with{unreachable}, NodeAlive, true, true},
-		"no Kubernetes client":  {with{unreachable, noKubeClient}, NodeAlive, true, true},
-		"not ready":             {with{unreachable, kubeNodeNotReady}, NodeUnreachable, false, false},
-		"no Node":               {with{unreachable, kubeNodeDeleted}, NodeUnreachable, false, false},
-		"off, but ready":        {with{unreachable, bmcReportsOff}, NodeReportedOff, false, true},
-		"off":                   {with{unreachable, bmcReportsOff, kubeNodeNotReady}, NodeOff, false, false},
-		"off, login timed out":  {with{timesOut, bmcReportsOff, kubeNodeNotReady}, NodeOff, false, false},
-		"off, but login denied": {with{denied, bmcReportsOff, kubeNodeNotReady}, NodeDenied, false, true},
-		"no BMC to report off":  {with{unreachable, bmcReportsOff, noBMC}, NodeAlive, true, true},
-		"wiped":                 {with{inspectPrints("wiped run")}, NodeReachable, false, false},
-		"running Ceph":          {with{inspectPrints("ceph osd")}, NodeReachable, true, false},
-		"another machine":       {with{hasXName, inspectPrints("xname x2")}, NodeForeign, true, false},
-		"failed first boot":     {with{hasXName, kubeNodeNotReady}, NodeUnreachable, false, false},
-	} {
+		"healthy":  {reach: NodeReachable, serves: true},
+		"no login": {changes: with{unreachable}, reach: NodeAlive, serves: true, seemsAlive: true},
+		"no Kubernetes client": {
+			changes:    with{unreachable, noKubeClient},
+			reach:      NodeAlive,
+			serves:     true,
+			seemsAlive: true,
+		},
+		"not ready":            {changes: with{unreachable, kubeNodeNotReady}, reach: NodeUnreachable},
+		"no Node":              {changes: with{unreachable, kubeNodeDeleted}, reach: NodeUnreachable},
+		"off, but ready":       {changes: with{unreachable, bmcReportsOff}, reach: NodeReportedOff, seemsAlive: true},
+		"off":                  {changes: with{unreachable, bmcReportsOff, kubeNodeNotReady}, reach: NodeOff},
+		"off, login timed out": {changes: with{timesOut, bmcReportsOff, kubeNodeNotReady}, reach: NodeOff},
+		"off, but login denied": {
+			changes:    with{denied, bmcReportsOff, kubeNodeNotReady},
+			reach:      NodeDenied,
+			seemsAlive: true,
+		},
+		"no BMC to report off": {
+			changes:    with{unreachable, bmcReportsOff, noBMC},
+			reach:      NodeAlive,
+			serves:     true,
+			seemsAlive: true,
+		},
+		"wiped":             {changes: with{inspectPrints("wiped run")}, reach: NodeReachable},
+		"running Ceph":      {changes: with{inspectPrints("ceph osd")}, reach: NodeReachable, serves: true},
+		"another machine":   {changes: with{hasXName, inspectPrints("xname x2")}, reach: NodeForeign, serves: true},
+		"failed first boot": {changes: with{hasXName, kubeNodeNotReady}, reach: NodeUnreachable},
+	}
+
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			now := newReadyScene(tt.changes).probeState(t.Context())
+			now := newReadyFixture(tt.changes).probeState(t.Context())
+
 			require.Equal(t, tt.reach, now.Reachability)
 			require.Equal(t, tt.serves, now.serves())
 			require.Equal(t, tt.seemsAlive, now.seemsAlive())
@@ -114,13 +131,13 @@ func TestProbeTellsADeadNodeFromAnUnreachableOne(t *testing.T) {
 }
 
 func TestClusterListsANodeAsRunningOnlyIfItMayServe(t *testing.T) {
-	replaced := func(s *scene) { s.singleNodeKube().node.UID = "new" }
-	marked := func(key string) func(*scene) {
-		return func(s *scene) {
-			s.singleNodeKube().node.Annotations = map[string]string{"lifecycle.ncnkit.io/" + key: "true"}
+	replaced := func(f *fixture) { f.singleNodeKube().node.UID = "new" }
+	marked := func(key string) func(*fixture) {
+		return func(f *fixture) {
+			f.singleNodeKube().node.Annotations = map[string]string{"lifecycle.ncnkit.io/" + key: "true"}
 		}
 	}
-	for name, tt := range map[string]struct {
+	tests := map[string]struct {
 		changes with
 		want    bool
 	}{
@@ -134,10 +151,15 @@ func TestClusterListsANodeAsRunningOnlyIfItMayServe(t *testing.T) {
 		"OSDs are up":                   {with{cephPrints("osds 1\nup")}, true},
 		"OSDs are down":                 {with{cephPrints("osds 1")}, false},
 		"no OSDs":                       {with{cephPrints("osds\nup")}, false},
-	} {
+	}
+
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			s, backedUp := newReadyScene(tt.changes), kube.NodeSnapshot{UID: "old"}
-			isListed, err := prober{site: s.site, node: s.facts.Node}.isListedAsRunning(t.Context(), backedUp)
+			f := newReadyFixture(tt.changes)
+			backedUp := kube.NodeSnapshot{UID: "old"}
+
+			isListed, err := prober{site: f.site, node: f.facts.Node}.isListedAsRunning(t.Context(), backedUp)
+
 			require.NoError(t, err)
 			require.Equal(t, tt.want, isListed)
 		})
@@ -146,7 +168,7 @@ func TestClusterListsANodeAsRunningOnlyIfItMayServe(t *testing.T) {
 
 func TestPartiallyRebuiltNodeIsInUseIfItMayGetWork(t *testing.T) {
 	runsCeph := inspectPrints("ceph osd")
-	for name, tt := range map[string]struct {
+	tests := map[string]struct {
 		changes with
 		want    bool
 	}{
@@ -161,32 +183,40 @@ func TestPartiallyRebuiltNodeIsInUseIfItMayGetWork(t *testing.T) {
 		"files restored":       {with{inspectPrints("files " + files.Returning)}, true},
 		"storage without Ceph": {with{inRole(lifecycle.Storage)}, false},
 		"storage with Ceph":    {with{inRole(lifecycle.Storage), runsCeph}, true},
-	} {
+	}
+
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			s := newReadyScene(with{inspectPrints("files " + files.Restoring)}, tt.changes)
-			require.Equal(t, tt.want, s.probeState(t.Context()).InUse)
+			f := newReadyFixture(with{inspectPrints("files " + files.Restoring)}, tt.changes)
+			require.Equal(t, tt.want, f.probeState(t.Context()).InUse)
 		})
 	}
 }
 
 func TestProbeSkipsTheSourcesThatTheSiteLacks(t *testing.T) {
-	s := newReadyScene(with{unreachable, noInstaller})
-	s.site.Backups, s.site.Power = nil, nil
-	seen := prober{site: s.site, node: s.facts.Node, sources: fromStore | fromInstaller | fromBMC}.probe(t.Context())
+	f := newReadyFixture(with{unreachable, noInstaller})
+	f.site.Backups, f.site.Power = nil, nil
+
+	seen := prober{site: f.site, node: f.facts.Node, sources: fromStore | fromInstaller | fromBMC}.probe(t.Context())
+
 	require.NoError(t, errors.Join(seen.storeErr, seen.installerErr, seen.powerErr))
 	require.Equal(t, state{Reachability: NodeUnreachable}, seen.state())
 }
 
 func TestRestartKeepsOnlyARunningDisarmedSystem(t *testing.T) {
-	for name, tt := range map[string]struct {
+	tests := map[string]struct {
 		changes with
 		want    bool
 	}{
 		"healthy": {nil, true},
-		"armed":   {with{func(s *scene) { s.installer.status.Next.Armed = true }}, false},
+		"armed":   {with{func(f *fixture) { f.installer.status.Next.Armed = true }}, false},
 		"wiped":   {with{inspectPrints("wiped run")}, false},
 		"off":     {with{unreachable, bmcReportsOff}, false},
-	} {
-		require.Equal(t, tt.want, newReadyScene(tt.changes).probeState(t.Context()).restartsAsItIs(), name)
+	}
+
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			require.Equal(t, tt.want, newReadyFixture(tt.changes).probeState(t.Context()).restartsAsItIs())
+		})
 	}
 }
