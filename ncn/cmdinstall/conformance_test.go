@@ -24,6 +24,7 @@ func TestConformance(t *testing.T) {
 				printf '{"armed": %s, "order": "%s", "failure": "%s"}' "$armed" "$order" "$failure"`),
 		})
 	}
+
 	dir := t.TempDir()
 	installertest.Run(t, installertest.Harness{
 		Installer: newInstaller(dir), Unreachable: newInstaller(dir + "/missing"),

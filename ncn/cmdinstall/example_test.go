@@ -19,13 +19,15 @@ func Example() {
 		log.Fatal(err)
 	}
 	defer os.RemoveAll(dir)
+
 	installer := cmdinstall.New(cmdinstall.Config{
 		Arm:    []string{"sh", "-c", `touch "$0/$NODE"`, dir},
 		Disarm: []string{"sh", "-c", `rm -f "$0/$NODE"`, dir},
 		Status: []string{"sh", "-ec", `cd "$0"; if [ -e "$NODE" ]; then echo armed; else echo disarmed; fi`, dir},
 	})
 
-	ctx, order := context.Background(), ncn.InstallOrder{Node: lifecycle.Node{Name: "worker1"}}
+	ctx := context.Background()
+	order := ncn.InstallOrder{Node: lifecycle.Node{Name: "worker1"}}
 	fmt.Println("arm:", installer.Arm(ctx, order))
 	status, err := installer.Status(ctx, order.Node)
 	fmt.Println("armed:", status.Next.Armed, err)

@@ -33,33 +33,49 @@ func newOrder() ncn.InstallOrder {
 const rocky9 = `{"armed": true, "image": {"path": "rocky", "version": "9"}}`
 
 func TestStatusIsReadFromAWordOrJSON(t *testing.T) {
-	for text, want := range map[string]ncn.BootSettings{
-		"armed\n": {Armed: true}, "disarmed\r\n": {}, `{"armed": false}`: {},
-		rocky9: {Armed: true, Image: ncn.ImageRef{Path: "rocky", Version: "9"}},
-	} {
-		status, err := cmdinstall.New(newConfig(text)).Status(t.Context(), newOrder().Node)
-		require.NoError(t, err)
-		require.Equal(t, ncn.InstallStatus{Next: want}, status)
+	tests := map[string]ncn.BootSettings{
+		"armed\n":          {Armed: true},
+		"disarmed\r\n":     {},
+		`{"armed": false}`: {},
+		rocky9:             {Armed: true, Image: ncn.ImageRef{Path: "rocky", Version: "9"}},
+	}
+
+	for text, want := range tests {
+		t.Run(text, func(t *testing.T) {
+			status, err := cmdinstall.New(newConfig(text)).Status(t.Context(), newOrder().Node)
+
+			require.NoError(t, err)
+			require.Equal(t, ncn.InstallStatus{Next: want}, status)
+		})
 	}
 }
 
 func TestUnknownStatusIsNeverDisarmed(t *testing.T) {
-	for _, text := range []string{
+	tests := []string{
 		"", "no", "not armed", "disarmed\narmed", "{}", "null", "false", `{"armed": null}`, `{"armed": "false"}`,
 		`{"armed": false} {"armed": true}`, `{"armed": false, "error": "no such host"}`,
-	} {
-		installer := cmdinstall.New(newConfig(text))
-		_, err := installer.Status(t.Context(), newOrder().Node)
-		require.ErrorIs(t, err, lifecycle.Internal, text)
-		require.Error(t, installer.Disarm(t.Context(), newOrder().Node), text)
+	}
+
+	for _, text := range tests {
+		t.Run(text, func(t *testing.T) {
+			installer := cmdinstall.New(newConfig(text))
+
+			_, err := installer.Status(t.Context(), newOrder().Node)
+			require.ErrorIs(t, err, lifecycle.Internal, text)
+			require.Error(t, installer.Disarm(t.Context(), newOrder().Node), text)
+		})
 	}
 }
 
 func TestStatusThatFailsOrHangsIsUnavailable(t *testing.T) {
 	for _, script := range []string{"echo disarmed; exit 1", "echo disarmed; sleep 600"} {
-		installer := cmdinstall.New(cmdinstall.Config{Status: sh(script), Timeout: 100 * time.Millisecond})
-		_, err := installer.Status(t.Context(), newOrder().Node)
-		require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err), err)
+		t.Run(script, func(t *testing.T) {
+			installer := cmdinstall.New(cmdinstall.Config{Status: sh(script), Timeout: 100 * time.Millisecond})
+
+			_, err := installer.Status(t.Context(), newOrder().Node)
+
+			require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err), err)
+		})
 	}
 }
 
@@ -70,7 +86,7 @@ func TestCheckRefusesWhatArmCouldNotDo(t *testing.T) {
 			o.Image, c.Status, c.Check = &ncn.ImageRef{Path: "rocky", Version: version}, prints(status), check
 		}
 	}
-	for name, c := range map[string]struct {
+	tests := map[string]struct {
 		change func(*config, *ncn.InstallOrder)
 		want   lifecycle.Kind
 	}{
@@ -89,20 +105,26 @@ func TestCheckRefusesWhatArmCouldNotDo(t *testing.T) {
 		"arm can set the image":    {image("10", rocky9, prints("can-set-image\n")), ""},
 		"check ignores the image":  {image("10", rocky9, []string{"true"}), lifecycle.Precondition},
 		"status reports no images": {image("10", "armed", prints("can-set-image")), lifecycle.Precondition},
-	} {
+	}
+
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			cfg, order := newConfig("disarmed"), newOrder()
-			c.change(&cfg, &order)
+			tt.change(&cfg, &order)
+
 			err := cmdinstall.New(cfg).Check(t.Context(), order)
-			require.Equal(t, c.want, lifecycle.KindOf(err), err)
+
+			require.Equal(t, tt.want, lifecycle.KindOf(err), err)
 		})
 	}
 }
 
+// The commands succeed, but the status command always prints the same text.
 func TestArmAndDisarmAreVerified(t *testing.T) {
 	ctx, order := t.Context(), newOrder()
 	require.Error(t, cmdinstall.New(newConfig("disarmed")).Arm(ctx, order))
 	require.Error(t, cmdinstall.New(newConfig("armed")).Disarm(ctx, order.Node))
+
 	order.Image = &ncn.ImageRef{Path: "rocky", Version: "9"}
 	require.NoError(t, cmdinstall.New(newConfig(rocky9)).Arm(ctx, order))
 	order.Image.Version = "10"
@@ -112,21 +134,26 @@ func TestArmAndDisarmAreVerified(t *testing.T) {
 func TestOrderIsInTheEnvironment(t *testing.T) {
 	t.Setenv("HOME", "/home/op")
 	t.Setenv("TOKEN", "of the controller")
-	file, cfg, order := filepath.Join(t.TempDir(), "env"), newConfig(rocky9), newOrder()
+	file := filepath.Join(t.TempDir(), "env")
+	cfg, order := newConfig(rocky9), newOrder()
 	cfg.Arm = sh(`printf '%s|' "$NODE" "$NODE_ROLE" "$NODE_ADDR" "$NODE_UUID" "$ORDER_ID" "$IMAGE_PATH" `+
 		`"$IMAGE_VERSION" "$ERASE_DISKS" "$KEEP_DISKS" "$HOME" "$TOKEN" "$1" >"$0"`, file, "$NODE")
 	order.UUID, order.Image = "u", &ncn.ImageRef{Path: "rocky", Version: "9"}
 	order.Erase, order.Keep = []ncn.Disk{{ID: "wwn-1"}, {ID: "serial-a $(b)"}}, []ncn.Disk{{ID: "wwn-3"}}
+
 	require.NoError(t, cmdinstall.New(cfg).Arm(t.Context(), order))
+
 	got, err := os.ReadFile(file)
 	require.NoError(t, err)
 	require.Equal(t, "n1|worker|10.0.0.1|u|o1|rocky|9|wwn-1\nserial-a $(b)|wwn-3|/home/op||$NODE|", string(got))
 }
 
 func TestOwnerWithoutLeaseRunsNoCommand(t *testing.T) {
-	file, cfg := filepath.Join(t.TempDir(), "ran"), newConfig("armed")
+	file := filepath.Join(t.TempDir(), "ran")
+	cfg := newConfig("armed")
 	cfg.Arm, cfg.Disarm = []string{"touch", file}, []string{"touch", file}
 	installer := cmdinstall.New(cfg)
+
 	for _, call := range []func(context.Context) error{
 		func(ctx context.Context) error { return installer.Arm(ctx, newOrder()) },
 		func(ctx context.Context) error { return installer.Disarm(ctx, newOrder().Node) },
@@ -145,41 +172,51 @@ func TestDocumentedStatusCommandsReadTheirPrograms(t *testing.T) {
 	doc, err := os.ReadFile("../../docs/reference/installers.md")
 	require.NoError(t, err)
 	blocks := strings.Split(string(doc), "```yaml\ncommands:\n")[1:]
-	for i, c := range []struct{ program, format, yes, no string }{
+
+	tests := []struct{ program, format, yes, no string }{
 		{"hammer", `{"Managed": true, "Operating system": {"Build": FLAG}}`, "true", "false"},
 		{"cobbler", "Name                           : n1\nNetboot Enabled                : FLAG", "True", "False"},
-	} {
-		block, _, _ := strings.Cut(blocks[i], "```")
-		var cfg cmdinstall.Config
-		require.NoError(t, yaml.Unmarshal([]byte(block), &cfg))
-		status := func(body string) (ncn.InstallStatus, error) {
-			command := sh(c.program + "() { " + body + "; }; " + cfg.Status[2])
-			return cmdinstall.New(cmdinstall.Config{Status: command}).Status(t.Context(), newOrder().Node)
-		}
-		for _, flag := range []string{c.yes, c.no} {
-			got, err := status("echo '" + strings.Replace(c.format, "FLAG", flag, 1) + "'")
+	}
+
+	for i, tt := range tests {
+		t.Run(tt.program, func(t *testing.T) {
+			block, _, _ := strings.Cut(blocks[i], "```")
+			var cfg cmdinstall.Config
+			require.NoError(t, yaml.Unmarshal([]byte(block), &cfg))
+			status := func(body string) (ncn.InstallStatus, error) {
+				command := sh(tt.program + "() { " + body + "; }; " + cfg.Status[2])
+				return cmdinstall.New(cmdinstall.Config{Status: command}).Status(t.Context(), newOrder().Node)
+			}
+
+			for _, flag := range []string{tt.yes, tt.no} {
+				got, err := status("echo '" + strings.Replace(tt.format, "FLAG", flag, 1) + "'")
+				require.NoError(t, err)
+				require.Equal(t, flag == tt.yes, got.Next.Armed)
+			}
+
+			response := "echo '" + strings.Replace(tt.format, "FLAG", tt.no, 1) + "'"
+			for _, failing := range []string{"false", response + "; false"} {
+				_, err := status(failing)
+				require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err), failing)
+			}
+
+			// Only the commands for Foreman also report failed installations, and have a check.
+			if tt.program != "hammer" {
+				return
+			}
+			failed, err := status(
+				`echo '{"Operating system": {"Build": false}, "Status": {"Build Status": "Installation error"}}'`)
 			require.NoError(t, err)
-			require.Equal(t, flag == c.yes, got.Next.Armed)
-		}
-		response := "echo '" + strings.Replace(c.format, "FLAG", c.no, 1) + "'"
-		for _, failing := range []string{"false", response + "; false"} {
-			_, err := status(failing)
-			require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err), failing)
-		}
-		if c.program != "hammer" {
-			continue
-		}
-		failed, err := status(
-			`echo '{"Operating system": {"Build": false}, "Status": {"Build Status": "Installation error"}}'`)
-		require.NoError(t, err)
-		require.Equal(t, ncn.InstallFailed, failed.Stage)
-		for body, want := range map[string]lifecycle.Kind{
-			response: "", "false": lifecycle.Unavailable, "true": lifecycle.Precondition,
-			`echo '{"Managed": false}'`: lifecycle.Precondition,
-		} {
-			own := newConfig("disarmed")
-			own.Check = sh(c.program + "() { " + body + "; }; " + cfg.Check[2])
-			require.Equal(t, want, lifecycle.KindOf(cmdinstall.New(own).Check(t.Context(), newOrder())), body)
-		}
+			require.Equal(t, ncn.InstallFailed, failed.Stage)
+
+			for body, want := range map[string]lifecycle.Kind{
+				response: "", "false": lifecycle.Unavailable, "true": lifecycle.Precondition,
+				`echo '{"Managed": false}'`: lifecycle.Precondition,
+			} {
+				own := newConfig("disarmed")
+				own.Check = sh(tt.program + "() { " + body + "; }; " + cfg.Check[2])
+				require.Equal(t, want, lifecycle.KindOf(cmdinstall.New(own).Check(t.Context(), newOrder())), body)
+			}
+		})
 	}
 }
