@@ -20,6 +20,9 @@ import (
 
 const worker = "ncn-w001"
 
+// succeeds is the kind of a nil error.
+const succeeds lifecycle.Kind = ""
+
 // workerFixture runs single actions of the rebuild of a worker, on the fakes.
 type workerFixture struct {
 	*fakes.Cluster
@@ -33,11 +36,11 @@ func runOnWorkers(t *testing.T, name string, workers int, test func(*testing.T, 
 	t.Helper()
 	t.Run(name, func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			w := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: workers})
-			node, err := w.Node(t.Context(), worker)
+			cluster := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: workers})
+			node, err := cluster.Node(t.Context(), worker)
 			require.NoError(t, err)
-			site := w.Site()
-			test(t, &workerFixture{Cluster: w, t: t, site: site, task: ncn.Task{
+			site := cluster.Site()
+			test(t, &workerFixture{Cluster: cluster, t: t, site: site, task: ncn.Task{
 				Op: ncn.OpRebuild, Node: node, Host: site.Host(worker),
 				Outline: ncn.Outline{Reachable: true, InService: true, Erases: true, Boots: true},
 			}})
@@ -63,12 +66,14 @@ func (f *workerFixture) runAction(ctx context.Context, name string) error {
 			return f.waitForCheck(ctx, check)
 		}
 	}
+
 	actions := f.site.Platform.Actions
 	work := actions[slices.IndexFunc(actions, func(a ncn.Action) bool { return a.Name == name })].Do
 	facts, err := work.Plan(ctx, f.task)
 	if err != nil {
 		return err
 	}
+
 	steps, _ := work.Steps(f.task, facts)
 	for _, step := range steps {
 		if err := step.Do(ctx); err != nil {
@@ -78,8 +83,8 @@ func (f *workerFixture) runAction(ctx context.Context, name string) error {
 	return nil
 }
 
-// requireKind runs an action, and requires an error of that kind. "" stands for success.
-func (f *workerFixture) requireKind(want lifecycle.Kind, action string) {
+// requireOutcome runs an action, and requires it to succeed or to fail with that kind of error.
+func (f *workerFixture) requireOutcome(want lifecycle.Kind, action string) {
 	f.t.Helper()
 	err := f.runAction(f.t.Context(), action)
 	require.Equal(f.t, want, lifecycle.KindOf(err), "%v", err)
@@ -89,39 +94,46 @@ func (f *workerFixture) setComponent(c csm.Component) { f.SetCFSComponent(f.task
 
 func TestWaitsForCFS(t *testing.T) {
 	const waits, refuses = lifecycle.Timeout, lifecycle.Precondition
-	site := func(status csm.ComponentStatus, enabled bool) csm.Component {
-		return csm.Component{Status: status, Enabled: enabled, Desired: "site"}
+	enabled := func(status csm.ComponentStatus) csm.Component {
+		return csm.Component{Status: status, Enabled: true, Desired: "site"}
 	}
-	for name, c := range map[string]struct {
-		is            csm.Component
-		before, after lifecycle.Kind
+	disabled := func(status csm.ComponentStatus) csm.Component {
+		return csm.Component{Status: status, Desired: "site"}
+	}
+	tests := map[string]struct {
+		component     csm.Component
+		before, after lifecycle.Kind // the results of the checks before and after a rebuild
 	}{
-		"configured":           {site(csm.FullyConfigured, true), "", ""},
-		"configured, disabled": {site(csm.FullyConfigured, false), "", waits},
-		"pending":              {site(csm.Configuring, true), waits, waits},
-		"pending, disabled":    {site(csm.Configuring, false), "", waits},
-		"failed":               {site(csm.FailedConfig, true), refuses, refuses},
-		"failed, disabled":     {site(csm.FailedConfig, false), refuses, waits},
-		"no layers":            {site(csm.Unconfigured, true), "", waits},
-		"nothing desired":      {csm.Component{Status: csm.Unconfigured, Enabled: true}, "", ""},
-	} {
+		"configured":           {enabled(csm.FullyConfigured), succeeds, succeeds},
+		"configured, disabled": {disabled(csm.FullyConfigured), succeeds, waits},
+		"pending":              {enabled(csm.Configuring), waits, waits},
+		"pending, disabled":    {disabled(csm.Configuring), succeeds, waits},
+		"failed":               {enabled(csm.FailedConfig), refuses, refuses},
+		"failed, disabled":     {disabled(csm.FailedConfig), refuses, waits},
+		"no layers":            {enabled(csm.Unconfigured), succeeds, waits},
+		"nothing desired":      {csm.Component{Status: csm.Unconfigured, Enabled: true}, succeeds, succeeds},
+	}
+
+	for name, tt := range tests {
 		runOnWorkers(t, name, 1, func(_ *testing.T, f *workerFixture) {
 			f.site.Timeouts.Configuration = time.Minute
-			f.setComponent(c.is)
+			f.setComponent(tt.component)
+
 			err := cmp.Or(f.runAction(f.t.Context(), "cfs-idle"), f.runAction(f.t.Context(), "cfs-failed"))
-			require.Equal(f.t, c.before, lifecycle.KindOf(err))
-			f.requireKind(c.after, "configured")
+			require.Equal(f.t, tt.before, lifecycle.KindOf(err))
+			f.requireOutcome(tt.after, "configured")
 		})
 	}
+
 	for _, action := range []string{"cfs-idle", "cfs-disable", "configured"} {
 		runOnWorkers(t, action+" of an unknown node", 1, func(_ *testing.T, f *workerFixture) {
 			f.task.Node.XName = "x9000c0s1b0n0"
-			f.requireKind("", action)
+			f.requireOutcome(succeeds, action)
 		})
 		runOnWorkers(t, action+" while CFS is down", 1, func(t *testing.T, f *workerFixture) {
 			f.site.Timeouts.Configuration = time.Minute
 			f.Fail(fakes.CFSRead.On(worker).Times(10_000), lifecycle.Unavailable)
-			f.requireKind(lifecycle.Timeout, action)
+			f.requireOutcome(lifecycle.Timeout, action)
 		})
 	}
 }
@@ -129,10 +141,12 @@ func TestWaitsForCFS(t *testing.T) {
 func TestWaitForCFSEndsWithTheSession(t *testing.T) {
 	for _, action := range []string{"cfs-idle", "configured"} {
 		runOnWorkers(t, action, 1, func(t *testing.T, f *workerFixture) {
-			require.NoError(t, f.CFS().SetDesired(t.Context(), f.task.Node.XName, "next", true))
+			const enabled = true
+			require.NoError(t, f.CFS().SetDesired(t.Context(), f.task.Node.XName, "next", enabled))
+
 			began := time.Now()
-			f.requireKind("", action)
-			require.Equal(t, time.Minute, time.Since(began))
+			f.requireOutcome(succeeds, action)
+			require.Equal(t, time.Minute, time.Since(began), "a session of the fake CFS takes a minute")
 		})
 	}
 }
@@ -167,6 +181,7 @@ func (f *workerFixture) useCPS(cps csm.Projection) {
 	csm.Configure(f.site, services)
 }
 
+// takeNote records the node's state before the rebuild, as planning does.
 func (f *workerFixture) takeNote() (err error) {
 	f.task.Outline.Note, err = f.site.Platform.Note(f.t.Context(), f.task)
 	return err
@@ -177,24 +192,29 @@ func projector(node, pod, state string) []csm.Projector {
 }
 
 func TestOnlyAWorkerThatHadAProjectorGetsOne(t *testing.T) {
-	for name, c := range map[string]struct {
+	tests := map[string]struct {
 		before cannedCPS
 		gets   bool
 	}{
-		"running":    {cannedCPS{list: projector(worker, "p", "running")}, true},
-		"pending":    {cannedCPS{list: projector(worker, "p", "pending")}, true},
-		"none":       {cannedCPS{}, false},
-		"no pod":     {cannedCPS{list: projector(worker, "", "")}, false},
-		"NA":         {cannedCPS{list: projector(worker, "NA", "")}, false},
-		"other node": {cannedCPS{list: projector(worker+"2", "p", "running")}, false},
-		"no CPS":     {cannedCPS{readErr: lifecycle.NotFound}, false},
-	} {
+		"running":    {before: cannedCPS{list: projector(worker, "p", "running")}, gets: true},
+		"pending":    {before: cannedCPS{list: projector(worker, "p", "pending")}, gets: true},
+		"none":       {before: cannedCPS{}},
+		"no pod":     {before: cannedCPS{list: projector(worker, "", "")}},
+		"NA":         {before: cannedCPS{list: projector(worker, "NA", "")}},
+		"other node": {before: cannedCPS{list: projector(worker+"2", "p", "running")}},
+		"no CPS":     {before: cannedCPS{readErr: lifecycle.NotFound}},
+	}
+
+	for name, tt := range tests {
 		runOnWorkers(t, name, 1, func(t *testing.T, f *workerFixture) {
-			f.useCPS(&c.before)
+			f.useCPS(&tt.before)
 			require.NoError(t, f.takeNote())
+
 			var after cannedCPS
 			f.useCPS(&after)
-			if err := f.runAction(t.Context(), "projection"); c.gets {
+			err := f.runAction(t.Context(), "projection")
+
+			if tt.gets {
 				require.NoError(t, err)
 				require.Equal(t, 1, after.requests)
 			} else {
@@ -202,35 +222,43 @@ func TestOnlyAWorkerThatHadAProjectorGetsOne(t *testing.T) {
 			}
 		})
 	}
+
 	runOnWorkers(t, "no response", 1, func(t *testing.T, f *workerFixture) {
 		f.useCPS(&cannedCPS{readErr: lifecycle.Denied})
 		require.ErrorIs(t, f.takeNote(), lifecycle.Denied)
 	})
 }
 
-// A request whose response was lost is not sent again. One that did not arrive is (I9).
+// A request with an unknown outcome is not repeated, unlike one that certainly did not arrive (I9).
 func TestProjectorIsRequestedOnce(t *testing.T) {
 	lost, down := []error{lifecycle.Unknown}, []error{lifecycle.Unavailable, lifecycle.Unavailable}
-	for name, c := range map[string]struct {
+	tests := map[string]struct {
 		cps      cannedCPS
 		requests int
 		want     lifecycle.Kind
 	}{
-		"running":       {cannedCPS{list: projector(worker, "p", "Running")}, 0, ""},
-		"pending":       {cannedCPS{list: projector(worker, "p", "pending")}, 0, lifecycle.Timeout},
-		"elsewhere":     {cannedCPS{list: projector("ncn-w002", "p", "running")}, 1, ""},
-		"NA":            {cannedCPS{list: projector(worker, "NA", "running")}, 1, ""},
-		"unknown node":  {cannedCPS{readErr: lifecycle.NotFound}, 0, lifecycle.Timeout},
-		"response lost": {cannedCPS{errs: lost, arrives: true}, 1, ""},
-		"request lost":  {cannedCPS{errs: lost}, 1, lifecycle.Timeout},
-		"down":          {cannedCPS{errs: down}, 3, ""},
-		"refused":       {cannedCPS{errs: []error{lifecycle.Denied}}, 1, lifecycle.Denied},
-	} {
+		"running": {cps: cannedCPS{list: projector(worker, "p", "Running")}, requests: 0, want: ""},
+		"pending": {
+			cps:      cannedCPS{list: projector(worker, "p", "pending")},
+			requests: 0,
+			want:     lifecycle.Timeout,
+		},
+		"elsewhere":     {cps: cannedCPS{list: projector("ncn-w002", "p", "running")}, requests: 1, want: ""},
+		"NA":            {cps: cannedCPS{list: projector(worker, "NA", "running")}, requests: 1, want: ""},
+		"unknown node":  {cps: cannedCPS{readErr: lifecycle.NotFound}, requests: 0, want: lifecycle.Timeout},
+		"response lost": {cps: cannedCPS{errs: lost, arrives: true}, requests: 1, want: ""},
+		"request lost":  {cps: cannedCPS{errs: lost}, requests: 1, want: lifecycle.Timeout},
+		"down":          {cps: cannedCPS{errs: down}, requests: 3, want: ""},
+		"refused":       {cps: cannedCPS{errs: []error{lifecycle.Denied}}, requests: 1, want: lifecycle.Denied},
+	}
+
+	for name, tt := range tests {
 		runOnWorkers(t, name, 1, func(t *testing.T, f *workerFixture) {
 			require.NoError(t, f.takeNote())
-			f.useCPS(&c.cps)
-			f.requireKind(c.want, "projection")
-			require.Equal(t, c.requests, c.cps.requests)
+			f.useCPS(&tt.cps)
+
+			f.requireOutcome(tt.want, "projection")
+			require.Equal(t, tt.requests, tt.cps.requests)
 		})
 	}
 }
@@ -242,38 +270,54 @@ func TestPreRebuildDetectsEachFault(t *testing.T) {
 			f.Kubernetes().ChangePod(kube.PodRef{Namespace: "services", Name: name}, change)
 		}
 	}
-	for name, c := range map[string]struct {
-		spoil func(*workerFixture)
-		want  lifecycle.Kind
-		says  string
+	tests := map[string]struct {
+		change   func(*workerFixture)
+		want     lifecycle.Kind
+		wantText string
 	}{
-		"none": {func(*workerFixture) {}, "", ""},
-		"no list of images": {func(f *workerFixture) {
-			f.Kubernetes().RemoveObjects(kube.ObjectQuery{Resource: "configmaps", Namespace: "nexus"})
-		}, lifecycle.NotFound, "cray-precache-images"},
+		"none": {change: func(*workerFixture) {}, want: ""},
+		"no list of images": {
+			change: func(f *workerFixture) {
+				f.Kubernetes().RemoveObjects(kube.ObjectQuery{Resource: "configmaps", Namespace: "nexus"})
+			},
+			want:     lifecycle.NotFound,
+			wantText: "cray-precache-images",
+		},
 		"a registry refuses": {
-			func(f *workerFixture) {
+			change: func(f *workerFixture) {
 				fakeaccess.ClusterOf(f.Cluster).FailImagePull("registry.local/csm-docker/busybox:1.34")
 			},
-			lifecycle.Internal, "busybox:1.34",
+			want:     lifecycle.Internal,
+			wantText: "busybox:1.34",
 		},
 		"an etcd pod is not ready": {
-			changePod("cray-bos-etcd-1", func(p *kube.Pod) { p.Conditions = nil }), lifecycle.Timeout, "cray-bos-etcd-1",
+			change:   changePod("cray-bos-etcd-1", func(p *kube.Pod) { p.Conditions = nil }),
+			want:     lifecycle.Timeout,
+			wantText: "cray-bos-etcd-1",
 		},
 		"a Postgres member has no status": {
-			changePod("cray-smd-postgres-2", func(p *kube.Pod) { p.Annotations["status"] = "{" }),
-			lifecycle.Timeout, "cray-smd-postgres-2",
+			change:   changePod("cray-smd-postgres-2", func(p *kube.Pod) { p.Annotations["status"] = "{" }),
+			want:     lifecycle.Timeout,
+			wantText: "cray-smd-postgres-2",
 		},
-		"the configuration has failed": {func(f *workerFixture) {
-			f.setComponent(csm.Component{Status: csm.FailedConfig, Enabled: true, Desired: "site", Errors: 4})
-		}, lifecycle.Precondition, "4 attempts"},
-	} {
+		"the configuration has failed": {
+			change: func(f *workerFixture) {
+				f.setComponent(csm.Component{Status: csm.FailedConfig, Enabled: true, Desired: "site", Errors: 4})
+			},
+			want:     lifecycle.Precondition,
+			wantText: "4 attempts",
+		},
+	}
+
+	for name, tt := range tests {
 		runOnWorkers(t, name, 3, func(t *testing.T, f *workerFixture) {
-			c.spoil(f)
+			tt.change(f)
+
 			err := ncn.PreRebuild(t.Context(), f.site.Host(worker), ncn.Worker)
-			require.Equal(t, c.want, lifecycle.KindOf(err), "%v", err)
+
+			require.Equal(t, tt.want, lifecycle.KindOf(err), "%v", err)
 			if err != nil {
-				require.ErrorContains(t, err, c.says)
+				require.ErrorContains(t, err, tt.wantText)
 				return
 			}
 			require.Empty(t, fakeaccess.MachineOf(f.Machine(worker)).PulledImages())

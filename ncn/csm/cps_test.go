@@ -35,37 +35,53 @@ var (
 )
 
 func TestProjectors(t *testing.T) {
-	for _, tt := range []struct {
+	tests := []struct {
 		name  string
 		reply cannedResponse
 		nodes []string
 		want  []csm.Projector
 		kind  lifecycle.Kind
 	}{
-		{"all", cannedResponse{200, "", deployment}, nil, []csm.Projector{w001, w002, w003}, ""},
-		{"one", cannedResponse{200, "", deployment}, []string{"ncn-w003"}, []csm.Projector{w003}, ""},
+		{name: "all", reply: okJSON(deployment), want: []csm.Projector{w001, w002, w003}},
+		{name: "one", reply: okJSON(deployment), nodes: []string{"ncn-w003"}, want: []csm.Projector{w003}},
 		{
-			"two, of which one has none", cannedResponse{200, "", deployment}, []string{"ncn-w004", "ncn-w001"},
-			[]csm.Projector{w001}, "",
+			name:  "two, of which one has none",
+			reply: okJSON(deployment),
+			nodes: []string{"ncn-w004", "ncn-w001"},
+			want:  []csm.Projector{w001},
 		},
-		{"none", cannedResponse{200, "", "[]"}, nil, nil, ""},
-		{"null", cannedResponse{200, "", "null"}, nil, nil, ""},
-		{"an entry without anything", cannedResponse{200, "", "[{}]"}, nil, nil, ""},
+		{name: "none", reply: okJSON("[]"), want: nil},
+		{name: "null", reply: okJSON("null"), want: nil},
+		{name: "an entry without anything", reply: okJSON("[{}]"), want: nil},
 		{
-			"a pod on no node", cannedResponse{200, "", `[{"podname":"cray-cps-cm-pm-fsd8w"}]`}, nil, nil,
-			lifecycle.Internal,
+			name:  "a pod on no node",
+			reply: okJSON(`[{"podname":"cray-cps-cm-pm-fsd8w"}]`),
+			want:  nil,
+			kind:  lifecycle.Internal,
 		},
-		{"not installed", cannedResponse{404, "", ""}, nil, nil, lifecycle.NotFound},
+		{name: "not installed", reply: statusOnly(404), want: nil, kind: lifecycle.NotFound},
 		{
-			"not installed, says a page", cannedResponse{404, "text/html", htmlPage}, []string{"ncn-w001"}, nil,
-			lifecycle.NotFound,
+			name:  "not installed, says a page",
+			reply: cannedResponse{404, "text/html", htmlPage},
+			nodes: []string{"ncn-w001"},
+			want:  nil,
+			kind:  lifecycle.NotFound,
 		},
-		{"an object", cannedResponse{200, "", `{"results":[]}`}, nil, nil, lifecycle.Invalid},
-		{"a name for a command", cannedResponse{200, "", "[]"}, []string{"ncn-w001,ncn-w002"}, nil, lifecycle.Invalid},
-		{"no name", cannedResponse{200, "", "[]"}, []string{""}, nil, lifecycle.Invalid},
-	} {
+		{name: "an object", reply: okJSON(`{"results":[]}`), want: nil, kind: lifecycle.Invalid},
+		{
+			name:  "a name for a command",
+			reply: okJSON("[]"),
+			nodes: []string{"ncn-w001,ncn-w002"},
+			want:  nil,
+			kind:  lifecycle.Invalid,
+		},
+		{name: "no name", reply: okJSON("[]"), nodes: []string{""}, want: nil, kind: lifecycle.Invalid},
+	}
+
+	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			got, err := newTestCPS(tt.reply).Projectors(t.Context(), tt.nodes...)
+
 			require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
 			require.Empty(t, cmp.Diff(tt.want, got))
 		})
@@ -84,6 +100,7 @@ func TestProjectionRequests(t *testing.T) {
 				_, _ = io.WriteString(w, "[]")
 			}
 		})}).CPS
+
 	for _, nodes := range [][]string{nil, {"ncn-w001"}, {"ncn-w001", "ncn-w002"}} {
 		_, err := cps.Projectors(t.Context(), nodes...)
 		require.NoError(t, err)
@@ -92,15 +109,17 @@ func TestProjectionRequests(t *testing.T) {
 	for _, name := range []string{"", "NCN-W001", `ncn-w001","ncn-w002`} {
 		require.Equal(t, lifecycle.Invalid, lifecycle.KindOf(cps.Project(t.Context(), name)), name)
 	}
+
 	require.Equal(t, []string{
 		"GET https://gw.test/apis/v2/cps/deployment",
 		"GET https://gw.test/apis/v2/cps/deployment?nodes=ncn-w001",
 		"GET https://gw.test/apis/v2/cps/deployment?nodes=ncn-w001%2Cncn-w002",
 		`PUT https://gw.test/apis/v2/cps/deployment application/json {"nodes":["ncn-w001"]}`,
 	}, seen)
-	require.Equal(t, lifecycle.NotFound, lifecycle.KindOf(
-		newTestCPS(cannedResponse{404, "", `{"title":"Not Found","status":404}`}).Project(t.Context(), "ncn-w001")))
-	err := csm.NewServices(csm.Config{}).CPS.Project(t.Context(), "ncn-w001")
+
+	err := newTestCPS(cannedResponse{404, "", `{"title":"Not Found","status":404}`}).Project(t.Context(), "ncn-w001")
+	require.Equal(t, lifecycle.NotFound, lifecycle.KindOf(err))
+	err = csm.NewServices(csm.Config{}).CPS.Project(t.Context(), "ncn-w001")
 	require.Equal(t, lifecycle.Invalid, lifecycle.KindOf(err))
 }
 
@@ -111,14 +130,16 @@ func FuzzProjectors(f *testing.F) {
 	} {
 		f.Add(body)
 	}
+
 	f.Fuzz(func(t *testing.T, body string) {
-		cps := newTestCPS(cannedResponse{200, "", body})
+		cps := newTestCPS(okJSON(body))
 		all, err := cps.Projectors(t.Context())
 		one, oneErr := cps.Projectors(t.Context(), "ncn-w001")
 		if err != nil {
 			require.Contains(t, []lifecycle.Kind{lifecycle.Internal, lifecycle.Invalid}, lifecycle.KindOf(err))
 			return
 		}
+
 		require.NoError(t, oneErr)
 		for _, p := range all {
 			require.NotEmpty(t, p.Node)
@@ -127,11 +148,7 @@ func FuzzProjectors(f *testing.F) {
 		require.True(t, slices.IsSortedFunc(all, func(a, b csm.Projector) int {
 			return strings.Compare(a.Node, b.Node)
 		}))
-		require.Empty(t, cmp.Diff(slices.DeleteFunc(all, func(p csm.Projector) bool {
-			return p.Node != "ncn-w001"
-		}), one, emptyIsNil))
+		want := slices.DeleteFunc(all, func(p csm.Projector) bool { return p.Node != "ncn-w001" })
+		require.True(t, slices.Equal(want, one), "got %v, want %v", one, want)
 	})
 }
-
-var emptyIsNil = cmp.FilterValues(func(a, b []csm.Projector) bool { return len(a) == 0 && len(b) == 0 },
-	cmp.Comparer(func(_, _ []csm.Projector) bool { return true }))

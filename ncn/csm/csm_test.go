@@ -8,6 +8,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -43,20 +44,14 @@ func newHandlerClient(h http.HandlerFunc) *http.Client {
 
 func slsEntryJSON(xname, subRole string, aliases ...string) string {
 	parent, _, _ := strings.Cut(xname, "n")
-	quoted := ""
-	for i, a := range aliases {
-		if i > 0 {
-			quoted += ","
-		}
-		quoted += fmt.Sprintf("%q", a)
+	var quoted []string
+	for _, alias := range aliases {
+		quoted = append(quoted, strconv.Quote(alias))
 	}
-	return fmt.Sprintf(
-		`{"Parent":%q,"Xname":%q,"Type":"comptype_node","Class":"River","TypeString":"Node","ExtraProperties":{"Aliases":[%s],"NID":100004,"Role":"Management","SubRole":%q}}`,
-		parent,
-		xname,
-		quoted,
-		subRole,
-	)
+
+	const format = `{"Parent":%q,"Xname":%q,"Type":"comptype_node","Class":"River","TypeString":"Node",` +
+		`"ExtraProperties":{"Aliases":[%s],"NID":100004,"Role":"Management","SubRole":%q}}`
+	return fmt.Sprintf(format, parent, xname, strings.Join(quoted, ","), subRole)
 }
 
 func newTestInventory(body string, nodes map[string]csm.Override) lifecycle.Inventory {
@@ -79,6 +74,7 @@ func TestInventory(t *testing.T) {
 	}, ",")+"]", map[string]csm.Override{
 		"ncn-w001": {Addr: "127.0.0.1:2201", BMC: "127.0.0.1:6230"}, "absent": {Addr: "a"},
 	})
+
 	nodes, err := inv.Nodes(t.Context())
 	require.NoError(t, err)
 	w001 := lifecycle.Node{
@@ -90,21 +86,27 @@ func TestInventory(t *testing.T) {
 		{Name: "odd-name", Role: lifecycle.Storage, XName: "x3000c0s13b0n0", BMC: "odd-name-mgmt"},
 	}
 	require.Empty(t, cmp.Diff(want, nodes))
-	nodes[0].Name = "changed"
 
 	for _, name := range []string{"ncn-w001", "ncn-w001-nmn"} {
 		got, err := inv.Node(t.Context(), name)
 		require.NoError(t, err)
 		require.Equal(t, w001, got)
 	}
+
+	nodes[0].Name = "changed"
 	got, err := inv.Node(t.Context(), "ncn-m001")
 	require.NoError(t, err)
 	require.Equal(t, want[0], got, "the caller's slice is its own")
+
 	for name, kind := range map[string]lifecycle.Kind{
-		"ncn-w00": lifecycle.NotFound, "ncn-w0011": lifecycle.NotFound, "w001": lifecycle.NotFound,
-		"ncn-g001": lifecycle.NotFound,
-		"uan01":    lifecycle.NotFound, "": lifecycle.Invalid, "ncn-w001;reboot": lifecycle.Invalid,
-		"NCN-W001": lifecycle.Invalid,
+		"ncn-w00":         lifecycle.NotFound,
+		"ncn-w0011":       lifecycle.NotFound,
+		"w001":            lifecycle.NotFound,
+		"ncn-g001":        lifecycle.NotFound,
+		"uan01":           lifecycle.NotFound,
+		"":                lifecycle.Invalid,
+		"ncn-w001;reboot": lifecycle.Invalid,
+		"NCN-W001":        lifecycle.Invalid,
 	} {
 		_, err := inv.Node(t.Context(), name)
 		require.Equal(t, kind, lifecycle.KindOf(err), name)
@@ -115,69 +117,99 @@ func TestInventory(t *testing.T) {
 
 func TestInventoryRefuses(t *testing.T) {
 	w1 := slsEntryJSON("x3000c0s7b0n0", "Worker", "ncn-w001")
-	for _, tc := range []struct {
+	tests := []struct {
 		name, body string
 		kind       lifecycle.Kind
-		phrase     string
+		wantText   string
 	}{
-		{"null", "null\n", lifecycle.NotFound, "no management node"},
-		{"none", "[]", lifecycle.NotFound, "no management node"},
-		{"hello", "Hello World!", lifecycle.Invalid, "URL"},
-		{"reboot", "[" + slsEntryJSON("x3000c0s7b0n0", "Worker", "reboot") + "]", lifecycle.Invalid, "reboot"},
+		{name: "null", body: "null\n", kind: lifecycle.NotFound, wantText: "no management node"},
+		{name: "none", body: "[]", kind: lifecycle.NotFound, wantText: "no management node"},
+		{name: "hello", body: "Hello World!", kind: lifecycle.Invalid, wantText: "URL"},
 		{
-			"rebuild", "[" + w1 + "," + slsEntryJSON("x3000c0s8b0n0", "Worker", "ncn-w002", "rebuild") + "]",
-			lifecycle.Invalid, "rebuild",
+			name:     "reboot",
+			body:     "[" + slsEntryJSON("x3000c0s7b0n0", "Worker", "reboot") + "]",
+			kind:     lifecycle.Invalid,
+			wantText: "reboot",
 		},
 		{
-			"no label", "[" + slsEntryJSON("x3000c0s7b0n0", "Worker", "ncn_w001") + "]", lifecycle.Invalid,
-			"x3000c0s7b0n0",
+			name:     "rebuild",
+			body:     "[" + w1 + "," + slsEntryJSON("x3000c0s8b0n0", "Worker", "ncn-w002", "rebuild") + "]",
+			kind:     lifecycle.Invalid,
+			wantText: "rebuild",
 		},
 		{
-			"a command", "[" + slsEntryJSON("x3000c0s7b0n0", "Worker", "a;reboot") + "]", lifecycle.Invalid,
-			"x3000c0s7b0n0",
+			name:     "no label",
+			body:     "[" + slsEntryJSON("x3000c0s7b0n0", "Worker", "ncn_w001") + "]",
+			kind:     lifecycle.Invalid,
+			wantText: "x3000c0s7b0n0",
 		},
 		{
-			"no alias", "[" + w1 + "," + slsEntryJSON("x3000c0s8b0n0", "Master") + "]", lifecycle.Invalid,
-			"x3000c0s8b0n0",
-		},
-		{"no node's xname", "[" + slsEntryJSON("x3000c0s7b0", "Worker", "ncn-w001") + "]", lifecycle.Invalid, "xname"},
-		{
-			"another's BMC", "[" + strings.Replace(w1, `"Parent":"x3000c0s7b0"`, `"Parent":"x3000c0s9b0"`, 1) + "]",
-			lifecycle.Invalid, "x3000c0s9b0",
+			name:     "a command",
+			body:     "[" + slsEntryJSON("x3000c0s7b0n0", "Worker", "a;reboot") + "]",
+			kind:     lifecycle.Invalid,
+			wantText: "x3000c0s7b0n0",
 		},
 		{
-			"twice", "[" + w1 + "," + slsEntryJSON("x3000c0s8b0n0", "Worker", "ncn-w001") + "]", lifecycle.Conflict,
-			"x3000c0s8b0n0",
+			name:     "no alias",
+			body:     "[" + w1 + "," + slsEntryJSON("x3000c0s8b0n0", "Master") + "]",
+			kind:     lifecycle.Invalid,
+			wantText: "x3000c0s8b0n0",
 		},
-	} {
-		t.Run(tc.name, func(t *testing.T) {
-			inv := newTestInventory(tc.body, nil)
+		{
+			name:     "no node's xname",
+			body:     "[" + slsEntryJSON("x3000c0s7b0", "Worker", "ncn-w001") + "]",
+			kind:     lifecycle.Invalid,
+			wantText: "xname",
+		},
+		{
+			name:     "another's BMC",
+			body:     "[" + strings.Replace(w1, `"Parent":"x3000c0s7b0"`, `"Parent":"x3000c0s9b0"`, 1) + "]",
+			kind:     lifecycle.Invalid,
+			wantText: "x3000c0s9b0",
+		},
+		{
+			name:     "twice",
+			body:     "[" + w1 + "," + slsEntryJSON("x3000c0s8b0n0", "Worker", "ncn-w001") + "]",
+			kind:     lifecycle.Conflict,
+			wantText: "x3000c0s8b0n0",
+		},
+	}
+
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			inv := newTestInventory(tt.body, nil)
+
 			nodes, err := inv.Nodes(t.Context())
 			require.Empty(t, nodes)
-			require.Equal(t, tc.kind, lifecycle.KindOf(err), "%v", err)
-			require.ErrorContains(t, err, tc.phrase)
+			require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
+			require.ErrorContains(t, err, tt.wantText)
+
 			_, err = inv.Node(t.Context(), "ncn-w001")
-			require.Equal(t, tc.kind, lifecycle.KindOf(err), "%v", err)
+			require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
 		})
 	}
+
 	_, err := csm.NewServices(csm.Config{}).Inventory.Nodes(t.Context())
 	require.ErrorIs(t, err, lifecycle.Invalid)
 }
 
+// Concurrent lookups share one request, and its result is cached for 30 seconds.
 func TestInventoryIsCached(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var asked atomic.Int32
+		var requested atomic.Int32
 		inv := csm.NewServices(csm.Config{Gateway: "https://gw.test",
 			HTTP: newHandlerClient(func(w http.ResponseWriter, _ *http.Request) {
-				if asked.Add(1) == 1 {
-					w.WriteHeader(http.StatusForbidden) // is not kept
+				if requested.Add(1) == 1 {
+					w.WriteHeader(http.StatusForbidden) // an error is not cached
 					return
 				}
 				time.Sleep(time.Second)
 				_, _ = io.WriteString(w, "["+slsEntryJSON("x3000c0s7b0n0", "Worker", "ncn-w001")+"]")
 			})}).Inventory
+
 		_, err := inv.Nodes(t.Context())
 		require.ErrorIs(t, err, lifecycle.Denied)
+
 		var wg sync.WaitGroup
 		for range 20 {
 			wg.Go(func() {
@@ -186,15 +218,17 @@ func TestInventoryIsCached(t *testing.T) {
 			})
 		}
 		wg.Wait()
-		require.EqualValues(t, 2, asked.Load())
+		require.EqualValues(t, 2, requested.Load())
+
 		time.Sleep(29 * time.Second)
 		_, err = inv.Nodes(t.Context())
 		require.NoError(t, err)
-		require.EqualValues(t, 2, asked.Load())
+		require.EqualValues(t, 2, requested.Load())
+
 		time.Sleep(2 * time.Second)
 		_, err = inv.Nodes(t.Context())
 		require.NoError(t, err)
-		require.EqualValues(t, 3, asked.Load())
+		require.EqualValues(t, 3, requested.Load())
 	})
 }
 
@@ -206,8 +240,10 @@ func TestInventoryOfARealSystem(t *testing.T) {
 	}
 	b, err := os.ReadFile(filepath.Join(shared, "data", "sls-management-ncns.json"))
 	require.NoError(t, err)
+
 	nodes, err := newTestInventory(string(b), nil).Nodes(t.Context())
 	require.NoError(t, err)
+
 	count := map[lifecycle.Role]int{}
 	for _, n := range nodes {
 		count[n.Role]++
@@ -221,7 +257,10 @@ func TestInventoryOfARealSystem(t *testing.T) {
 	require.GreaterOrEqual(t, count[lifecycle.Master], 3)
 }
 
-// fakeKeycloak hands out t1, t2, …
+// Values of the argument fresh of TokenSource.Token.
+const allowCached, forceFresh = false, true
+
+// fakeKeycloak issues the tokens t1, t2, and so on. Each request takes a second.
 type fakeKeycloak struct {
 	mu     sync.Mutex
 	n      int
@@ -236,6 +275,7 @@ func (k *fakeKeycloak) handleRequest(w http.ResponseWriter, r *http.Request) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.forms = append(k.forms, r.Method+" "+r.URL.Path+" "+string(b))
+
 	w.Header().Set("Content-Type", "application/json")
 	if !strings.Contains(string(b), "client_secret="+k.secret) {
 		w.WriteHeader(http.StatusUnauthorized)
@@ -268,6 +308,7 @@ func newTestTokens(k *fakeKeycloak, c lifecycle.Credentials) lifecycle.TokenSour
 	})
 }
 
+// A token is replaced 30 seconds before it expires.
 func TestTokensAreCachedUntilNearExpiry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		k := &fakeKeycloak{expiry: "300", secret: "s1"}
@@ -277,14 +318,17 @@ func TestTokensAreCachedUntilNearExpiry(t *testing.T) {
 			require.NoError(t, err)
 			return s.Reveal()
 		}
+
 		start := time.Now()
-		require.Equal(t, "t1", token(false))
+		require.Equal(t, "t1", token(allowCached))
 		time.Sleep(270*time.Second - time.Since(start) - time.Millisecond)
-		require.Equal(t, "t1", token(false))
+		require.Equal(t, "t1", token(allowCached))
+
 		time.Sleep(time.Millisecond)
-		require.Equal(t, "t2", token(false))
-		require.Equal(t, "t3", token(true))
-		require.Equal(t, "t3", token(false))
+		require.Equal(t, "t2", token(allowCached))
+
+		require.Equal(t, "t3", token(forceFresh))
+		require.Equal(t, "t3", token(allowCached))
 		require.Equal(t, "POST /keycloak/realms/shasta/protocol/openid-connect/token "+
 			"client_id=admin-client&client_secret=s1&grant_type=client_credentials", k.forms[0])
 	})
@@ -296,6 +340,7 @@ func TestTokenFetchIsShared(t *testing.T) {
 		tokens := newTestTokens(k, &stubCredentials{
 			cred: lifecycle.Credential{Username: "me", Password: lifecycle.NewSecret("s1")},
 		})
+
 		for i, fresh := range []bool{false, true} {
 			var wg sync.WaitGroup
 			for range 20 {
@@ -310,11 +355,12 @@ func TestTokenFetchIsShared(t *testing.T) {
 		require.Equal(t, 2, k.n)
 		require.Contains(t, k.forms[0], "client_id=me&")
 
-		go func() { _, _ = tokens.Token(t.Context(), true) }()
+		// A caller that waits for the request of another one keeps its own deadline.
+		go func() { _, _ = tokens.Token(t.Context(), forceFresh) }()
 		synctest.Wait()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 		defer cancel()
-		_, err := tokens.Token(ctx, true)
+		_, err := tokens.Token(ctx, forceFresh)
 		require.ErrorIs(t, err, lifecycle.Timeout)
 		time.Sleep(time.Minute)
 	})
@@ -322,62 +368,76 @@ func TestTokenFetchIsShared(t *testing.T) {
 
 func TestTokensFailures(t *testing.T) {
 	good := lifecycle.Credential{Password: lifecycle.NewSecret("canary")}
-	for _, tc := range []struct {
+	tests := []struct {
 		name string
 		k    *fakeKeycloak
 		c    *stubCredentials
 		kind lifecycle.Kind
 	}{
 		{
-			"no secret", &fakeKeycloak{}, &stubCredentials{err: lifecycle.Denied.Errorf("no")},
-			lifecycle.Denied,
+			name: "no secret",
+			k:    &fakeKeycloak{},
+			c:    &stubCredentials{err: lifecycle.Denied.Errorf("no")},
+			kind: lifecycle.Denied,
 		},
 		{
-			"odd response", &fakeKeycloak{secret: "canary", expiry: `"soon"`}, &stubCredentials{cred: good},
-			lifecycle.Invalid,
+			name: "odd response",
+			k:    &fakeKeycloak{secret: "canary", expiry: `"soon"`},
+			c:    &stubCredentials{cred: good},
+			kind: lifecycle.Invalid,
 		},
-	} {
-		t.Run(tc.name, func(t *testing.T) {
+	}
+
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				_, err := newTestTokens(tc.k, tc.c).Token(t.Context(), false)
-				require.Equal(t, tc.kind, lifecycle.KindOf(err), "%v", err)
+				_, err := newTestTokens(tt.k, tt.c).Token(t.Context(), allowCached)
+				require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
 				require.NotContains(t, err.Error(), "canary")
 			})
 		})
 	}
+
 	t.Run("refused, then rotated", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			k := &fakeKeycloak{secret: "canary", expiry: "20"} // shorter than the margin: good for this once
-			c := &stubCredentials{cred: lifecycle.Credential{Password: lifecycle.NewSecret("old")}}
+			k := &fakeKeycloak{secret: "old-canary", expiry: "20"} // expires too soon to be cached
+			c := &stubCredentials{cred: good}
 			tokens := newTestTokens(k, c)
-			k.secret = "old-canary"
-			c.cred.Password = lifecycle.NewSecret("canary")
-			_, err := tokens.Token(t.Context(), false)
+
+			_, err := tokens.Token(t.Context(), allowCached)
 			require.Equal(t, lifecycle.Unauthenticated, lifecycle.KindOf(err), "%v", err)
 			require.NotContains(t, err.Error(), "-canary for")
+
 			c.cred.Password = lifecycle.NewSecret("old-canary")
 			for i := range 2 {
-				s, err := tokens.Token(t.Context(), false)
+				s, err := tokens.Token(t.Context(), allowCached)
 				require.NoError(t, err)
 				require.Equal(t, fmt.Sprintf("t%d", i+1), s.Reveal())
 			}
 		})
 	})
+
 	t.Run("rotated behind a cache", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			k := &fakeKeycloak{secret: "old", expiry: "20"}
 			c := &stubCredentials{cred: lifecycle.Credential{Password: lifecycle.NewSecret("old")}}
 			tokens := newTestTokens(k, csm.NewCache(c, 0))
-			_, err := tokens.Token(t.Context(), false)
+			_, err := tokens.Token(t.Context(), allowCached)
 			require.NoError(t, err)
+
 			k.secret, c.cred.Password = "new", lifecycle.NewSecret("new")
-			_, err = tokens.Token(t.Context(), false)
+			_, err = tokens.Token(t.Context(), allowCached)
 			require.NoError(t, err)
 		})
 	})
-	_, err := csm.NewTokens(csm.TokensConfig{Gateway: "https://gw"}).Token(t.Context(), false)
-	require.ErrorIs(t, err, lifecycle.Invalid)
-	_, err = csm.NewTokens(csm.TokensConfig{Credentials: &stubCredentials{}, Name: "admin-client"}).Token(t.Context(),
-		false)
-	require.ErrorIs(t, err, lifecycle.Invalid)
+
+	for name, cfg := range map[string]csm.TokensConfig{
+		"no credentials": {Gateway: "https://gw"},
+		"no gateway":     {Credentials: &stubCredentials{}, Name: "admin-client"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			_, err := csm.NewTokens(cfg).Token(t.Context(), allowCached)
+			require.ErrorIs(t, err, lifecycle.Invalid)
+		})
+	}
 }

@@ -24,6 +24,7 @@ func ExampleNewLocks() {
 
 	lock, err := locks.LookupLock(context.Background(), bmc)
 	fmt.Println(lock, err)
+
 	cluster.LockBMC("ncn-w001", "alice", "firmware update") // cray hsm locks lock create --component-ids x3000c0s1b0
 	lock, err = locks.LookupLock(context.Background(), bmc)
 	fmt.Println(lock, err)
@@ -51,6 +52,7 @@ func ExampleNewVault() {
 		Cluster: fakes.New(fakes.Layout{Workers: 1}), VaultRole: "ncn", VaultJWT: lifecycle.NewSecret("a-token"),
 	}))
 	defer vault.Close()
+
 	token, err := os.CreateTemp("", "token") // in a pod, the file is csm.ServiceAccountToken
 	if err != nil {
 		log.Fatal(err)
@@ -68,6 +70,7 @@ func ExampleNewVault() {
 	// Output: root [redacted] <nil>
 }
 
+// A chain returns the credential from the first source that has it.
 func ExampleChain() {
 	cluster := fakes.New(fakes.Layout{Workers: 1})
 	gw := httptest.NewServer(fakehttp.New(fakehttp.Config{Cluster: cluster}))
@@ -77,8 +80,10 @@ func ExampleChain() {
 		lifecycle.NewCredentialsFile("/nowhere/credentials.json"),
 		csm.NewSCSD(csm.Config{Gateway: gw.URL, HTTP: gw.Client()}),
 	}
+
 	cred, err := creds.Credential(context.Background(), "bmc/x3000c0s1b0")
 	fmt.Println(cred.Username, err)
+
 	_, err = creds.Credential(context.Background(), "bmc/x3000c0s99b0")
 	fmt.Println(lifecycle.KindOf(err))
 	// Output:
@@ -96,6 +101,7 @@ func ExampleNewCache() {
 	source["bmc"] = lifecycle.Credential{Username: "new"}
 	cred, _ := cache.Credential(ctx, "bmc")
 	fmt.Println(cred.Username)
+
 	cache.Invalidate("bmc")
 	cred, _ = cache.Credential(ctx, "bmc")
 	fmt.Println(cred.Username)

@@ -51,7 +51,9 @@ func ExampleNewTokens() {
 		Gateway: gw.URL, HTTP: gw.Client(), Name: "admin-client",
 		Credentials: lifecycle.StaticCredentials{"admin-client": {Username: "admin-client", Password: secret}},
 	})
-	token, err := tokens.Token(context.Background(), false)
+
+	const fresh = false // a cached token is acceptable
+	token, err := tokens.Token(context.Background(), fresh)
 	fmt.Println(token, err)
 	// Output: [redacted] <nil>
 }

@@ -19,12 +19,13 @@ import (
 const workerSuite = "ncn-upgrade-tests-worker"
 
 // runSuite returns the tests by title.
-func runSuite(t *testing.T, s *ncn.Site, name, suite string) map[string]ncn.Test {
+func runSuite(t *testing.T, site *ncn.Site, name, suite string) map[string]ncn.Test {
 	t.Helper()
-	node, err := s.Inventory.Node(t.Context(), name)
+	node, err := site.Inventory.Node(t.Context(), name)
 	require.NoError(t, err)
-	list, err := s.Platform.Tests.Run(t.Context(), ncn.Task{Node: node, Host: s.Host(name)}, suite)
+	list, err := site.Platform.Tests.Run(t.Context(), ncn.Task{Node: node, Host: site.Host(name)}, suite)
 	require.NoError(t, err)
+
 	tests := map[string]ncn.Test{}
 	for _, test := range list {
 		tests[test.Title] = test
@@ -42,10 +43,11 @@ func TestGossScopes(t *testing.T) {
 		"nexus-can-pull", "etcd-members", "etcd-service", "etcd-endpoint", "mounts-etcdlvm", "etcdlvm-drive", "taints",
 		"mounts-worker", "dedicated-drive", "bgp-neighbor", "static-routes", "clock-skew",
 	}
+
 	for _, release := range []fakes.Release{fakes.CSM12, fakes.CSM14, fakes.CSM16, fakes.CSM17} {
-		onRelease(t, string(release), release, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
+		onRelease(t, string(release), release, func(t *testing.T, cluster *fakes.Cluster, site *ncn.Site) {
 			for role, node := range map[string]string{"master": "ncn-m002", "worker": "ncn-w002"} {
-				for title, test := range runSuite(t, s, node, "ncn-upgrade-tests-"+role) {
+				for title, test := range runSuite(t, site, node, "ncn-upgrade-tests-"+role) {
 					want := ncn.OfCluster
 					if slices.Contains(ofNode, title) {
 						want = ncn.OfNode
@@ -53,9 +55,11 @@ func TestGossScopes(t *testing.T) {
 					require.Equal(t, cmp.Or(inCluster[title], want), test.Scope, title)
 					require.True(t, test.Passed, title)
 				}
-				w.FailGossTest(node, "unknown")
-				require.Equal(t, ncn.OfServingNode, runSuite(t, s, node, "ncn-upgrade-tests-"+role)["unknown"].Scope)
-				health := runSuite(t, s, node, "ncn-healthcheck-"+role)
+
+				cluster.FailGossTest(node, "unknown")
+				require.Equal(t, ncn.OfServingNode, runSuite(t, site, node, "ncn-upgrade-tests-"+role)["unknown"].Scope)
+
+				health := runSuite(t, site, node, "ncn-healthcheck-"+role)
 				if release == fakes.CSM12 {
 					require.Equal(t, ncn.OfCluster, health["etcd-cluster-balance"].Scope)
 					continue
@@ -68,26 +72,27 @@ func TestGossScopes(t *testing.T) {
 	}
 }
 
-// unlistedKube counts the lists of nodes and pods, and fails those of pods.
-type unlistedKube struct {
+// countingKube counts the requests that list nodes or pods. Listing pods fails.
+type countingKube struct {
 	kube.API
 	lists int
 }
 
-func (k *unlistedKube) Nodes(ctx context.Context) ([]kube.Node, error) {
+func (k *countingKube) Nodes(ctx context.Context) ([]kube.Node, error) {
 	k.lists++
 	return k.API.Nodes(ctx)
 }
 
-func (k *unlistedKube) Pods(context.Context, kube.PodQuery) (kube.PodList, error) {
+func (k *countingKube) Pods(context.Context, kube.PodQuery) (kube.PodList, error) {
 	k.lists++
 	return kube.PodList{}, lifecycle.Unavailable.Errorf("no response")
 }
 
+// A failed cluster-wide test is skipped only if other nodes that are out of service explain it.
 func TestGossExcusesOnlyForOtherNodesThatAreOut(t *testing.T) {
 	const self, other, third = "ncn-w001", "ncn-w002", "ncn-w003"
 	const nodes, pods = "nodes-ready", "service-etcd-health"
-	for name, c := range map[string]struct {
+	tests := map[string]struct {
 		title                        string
 		cordoned, crashing           []string
 		removed, stopped             string
@@ -110,42 +115,47 @@ func TestGossExcusesOnlyForOtherNodesThatAreOut(t *testing.T) {
 		"no ready pod": {
 			title: pods, cordoned: []string{other, third}, crashing: []string{other, third}, unscheduled: self,
 		},
-	} {
-		onRelease(t, name, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
-			k := w.Kubernetes()
+	}
+
+	for name, tt := range tests {
+		onRelease(t, name, fakes.CSM16, func(t *testing.T, cluster *fakes.Cluster, site *ncn.Site) {
+			k := cluster.Kubernetes()
 			k.AddWorkload(memkube.Workload{
 				Kind: "StatefulSet", Namespace: "services", Name: "cray-fas-bitnami-etcd", Replicas: 3,
 				AntiAffinity: true, Labels: map[string]string{"app": "fas"},
 			})
-			for _, node := range c.cordoned {
+
+			for _, node := range tt.cordoned {
 				k.Cordon(node, "alice")
 			}
 			for _, pod := range k.Pods() {
 				switch {
 				case pod.Labels["app"] != "fas":
-				case pod.Node == c.unscheduled:
+				case pod.Node == tt.unscheduled:
 					k.ChangePod(pod.Ref(), func(p *kube.Pod) { p.Node, p.Phase, p.Conditions = "", kube.Pending, nil })
-				case slices.Contains(c.crashing, pod.Node):
+				case slices.Contains(tt.crashing, pod.Node):
 					k.ChangePod(pod.Ref(), func(p *kube.Pod) { p.Conditions = nil })
 				}
 			}
-			if c.removed != "" {
-				k.RemoveNode(c.removed)
+			if tt.removed != "" {
+				k.RemoveNode(tt.removed)
 			}
-			if c.stopped != "" {
-				k.StopKubelet(c.stopped)
+			if tt.stopped != "" {
+				k.StopKubelet(tt.stopped)
 				time.Sleep(time.Minute)
 			}
-			if c.injected {
-				w.FailGossTest(self, c.title)
+			if tt.injected {
+				cluster.FailGossTest(self, tt.title)
 			}
-			if c.noPodList {
-				s.Kube = &unlistedKube{API: s.Kube}
+			if tt.noPodList {
+				site.Kube = &countingKube{API: site.Kube}
 			}
-			test := runSuite(t, s, self, workerSuite)[c.title]
+
+			test := runSuite(t, site, self, workerSuite)[tt.title]
+
 			require.NotEmpty(t, test.Message)
-			require.Equal(t, c.excused, test.Skipped, test.Message)
-			if c.excused {
+			require.Equal(t, tt.excused, test.Skipped, test.Message)
+			if tt.excused {
 				require.Equal(t, "other nodes are out of service: "+other, test.Message)
 			}
 		})
@@ -153,12 +163,14 @@ func TestGossExcusesOnlyForOtherNodesThatAreOut(t *testing.T) {
 }
 
 func TestGossListsNothingWithoutAFailureOrUnderTheNodesCordon(t *testing.T) {
-	onRelease(t, "1.6", fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
-		api := &unlistedKube{API: s.Kube}
-		s.Kube = api
-		require.True(t, runSuite(t, s, "ncn-w001", workerSuite)["nodes-ready"].Passed)
-		w.Kubernetes().Cordon("ncn-w001", "alice")
-		require.True(t, runSuite(t, s, "ncn-w001", workerSuite)["nodes-ready"].Failed())
+	onRelease(t, "1.6", fakes.CSM16, func(t *testing.T, cluster *fakes.Cluster, site *ncn.Site) {
+		api := &countingKube{API: site.Kube}
+		site.Kube = api
+
+		require.True(t, runSuite(t, site, "ncn-w001", workerSuite)["nodes-ready"].Passed)
+
+		cluster.Kubernetes().Cordon("ncn-w001", "alice")
+		require.True(t, runSuite(t, site, "ncn-w001", workerSuite)["nodes-ready"].Failed())
 		require.Zero(t, api.lists)
 	})
 }

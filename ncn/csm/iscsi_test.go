@@ -39,7 +39,7 @@ type iscsiSite struct {
 	wereAllStale bool // before the test's run could renew the sessions
 }
 
-// onISCSISite has 3 masters, and by default 3 workers and 2 compute nodes.
+// onISCSISite runs the test on 3 masters, at least 3 workers, and at least 2 compute nodes.
 func onISCSISite(t *testing.T, layout fakes.Layout, test func(*testing.T, *iscsiSite)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -52,7 +52,9 @@ func onISCSISite(t *testing.T, layout fakes.Layout, test func(*testing.T, *iscsi
 		s.site, s.clients = s.Site(), append(s.Compute().Nodes(), simenv.ApplicationNode)
 		s.site.NewID = func() string { return "job-1" }
 		s.worker = s.site.Host("ncn-w002")
+
 		test(t, s)
+
 		violations := s.Check()
 		if s.wereAllStale {
 			violations = slices.DeleteFunc(violations, func(v fakes.Violation) bool {
@@ -69,11 +71,15 @@ func onISCSISite(t *testing.T, layout fakes.Layout, test func(*testing.T, *iscsi
 	})
 }
 
+func (s *iscsiSite) client(name string) simenv.ISCSIClient {
+	return fakeaccess.ClusterOf(s.Cluster).ISCSIClient(name)
+}
+
 func (s *iscsiSite) requireAllLoggedIn(except ...string) {
 	s.t.Helper()
 	for _, client := range s.clients {
 		if !slices.Contains(except, client) {
-			require.Equal(s.t, s.workers, fakeaccess.ClusterOf(s.Cluster).ISCSIClient(client).Targets(), client)
+			require.Equal(s.t, s.workers, s.client(client).Targets(), client)
 		}
 	}
 }
@@ -101,13 +107,16 @@ func (s *iscsiSite) beforeStep(step string, f func()) {
 	}, nil)
 }
 
-// From sbps-marshal 1.0.1 on, a worker without the label keeps its LUNs, and serves nobody.
+// Since sbps-marshal 1.0.1, a worker without the label keeps its LUNs, but serves no clients.
 func TestDisabledISCSITargetsDoNotCountAsServers(t *testing.T) {
 	for release, want := range map[fakes.Release]error{fakes.CSM16: nil, fakes.CSM17: lifecycle.Precondition} {
-		onISCSISite(t, fakes.Layout{Release: release, Workers: 4}, func(t *testing.T, s *iscsiSite) {
-			s.removeLabel("ncn-w001", "ncn-w003", "ncn-w004")
-			require.ErrorIs(t, ncn.Reboot(t.Context(), s.worker), want, release)
-			require.Equal(t, want == nil, len(s.Calls()) > 0)
+		t.Run(string(release), func(t *testing.T) {
+			onISCSISite(t, fakes.Layout{Release: release, Workers: 4}, func(t *testing.T, s *iscsiSite) {
+				s.removeLabel("ncn-w001", "ncn-w003", "ncn-w004")
+
+				require.ErrorIs(t, ncn.Reboot(t.Context(), s.worker), want, release)
+				require.Equal(t, want == nil, len(s.Calls()) > 0)
+			})
 		})
 	}
 }
@@ -127,9 +136,11 @@ func TestISCSISessionsAreRenewedInTime(t *testing.T) {
 					if testFails {
 						s.FailGossTest("ncn-w002", "clock-skew")
 					}
+
 					err := ncn.Rebuild(t.Context(), s.worker, ncn.Worker, ncn.Waive("validate-before", "test"))
+
 					require.Equal(t, testFails, err != nil, err)
-					require.Equal(t, []bool{false, true}, wasUp)
+					require.Equal(t, []bool{false, true}, wasUp, "log out while it is off, log in once it is up")
 					s.requireAllLoggedIn()
 				})
 			})
@@ -146,6 +157,7 @@ func TestSeparateOperationsRenewISCSISessions(t *testing.T) {
 		} {
 			require.NoError(t, operation(t.Context(), s.worker, ncn.Worker), i)
 		}
+
 		require.Equal(t, 2, s.Machine("ncn-w002").Generation())
 		s.requireAllLoggedIn()
 	})
@@ -157,25 +169,30 @@ func removeAction(site *ncn.Site, name string) {
 
 func TestRebuildWithoutISCSILogoutLeavesStaleSessions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := rig.NewClusterWithViolations(t, fakes.Layout{Masters: 1, Workers: 3},
+		cluster := rig.NewClusterWithViolations(t, fakes.Layout{Masters: 1, Workers: 3},
 			"the test removes the action that logs the clients out", "has kept its iSCSI session to ncn-w002")
-		w.EnableISCSIProjection("ncn-w001", "ncn-w002", "ncn-w003")
-		site, waiver := w.Site(), ncn.Waive("iscsi-logout", "test")
+		cluster.EnableISCSIProjection("ncn-w001", "ncn-w002", "ncn-w003")
+		site := cluster.Site()
+		waiver := ncn.Waive("iscsi-logout", "test")
 		require.ErrorIs(t, ncn.Rebuild(t.Context(), site.Host("ncn-w002"), ncn.Worker, waiver), lifecycle.Invalid)
+
 		removeAction(site, "iscsi-logout")
 		require.NoError(t, ncn.Rebuild(t.Context(), site.Host("ncn-w002"), ncn.Worker))
-		require.Len(t, w.Check(), 1)
+
+		require.Len(t, cluster.Check(), 1)
 		require.Equal(t, []string{"ncn-w001", "ncn-w003"},
-			fakeaccess.ClusterOf(w).ISCSIClient(simenv.ApplicationNode).Targets())
+			fakeaccess.ClusterOf(cluster).ISCSIClient(simenv.ApplicationNode).Targets())
 	})
 }
 
 func TestRebootLeavesISCSISessionsAlone(t *testing.T) {
 	onISCSISite(t, fakes.Layout{}, func(t *testing.T, s *iscsiSite) {
 		s.site.NewID = nil
-		fakeaccess.ClusterOf(s.Cluster).ISCSIClient(s.clients[0]).SetHung(true)
+		s.client(s.clients[0]).SetHung(true)
+
 		require.ErrorContains(t, ncn.Reboot(t.Context(), s.worker), s.clients[0])
 		require.NoError(t, ncn.Reboot(t.Context(), s.worker, ncn.Waive("iscsi-clients", "test")))
+
 		require.False(t, slices.ContainsFunc(s.Calls(), func(c fakes.Call) bool { return c.By.Step == "iscsi-logout" }))
 		s.requireAllLoggedIn()
 	})
@@ -184,7 +201,7 @@ func TestRebootLeavesISCSISessionsAlone(t *testing.T) {
 func TestKilledRebuildRenewsISCSISessions(t *testing.T) {
 	for _, step := range []string{"iscsi-logout", "power-on", "iscsi-login"} {
 		for _, isAfterEffect := range []bool{false, true} {
-			t.Run(fmt.Sprint(step, isAfterEffect), func(t *testing.T) {
+			t.Run(fmt.Sprint(step, "/afterEffect=", isAfterEffect), func(t *testing.T) {
 				onISCSISite(t, fakes.Layout{}, func(t *testing.T, s *iscsiSite) {
 					ctx, cancel := context.WithCancel(t.Context())
 					defer cancel()
@@ -197,8 +214,10 @@ func TestKilledRebuildRenewsISCSISessions(t *testing.T) {
 						cancel()
 						return errors.New("killed")
 					}
-					if s.OnCall(kill, nil); isAfterEffect {
+					if isAfterEffect {
 						s.OnCall(nil, kill)
+					} else {
+						s.OnCall(kill, nil)
 					}
 					s.site.Journal = first
 					require.Error(t, ncn.Rebuild(ctx, s.worker, ncn.Worker))
@@ -224,7 +243,9 @@ func TestClientsOfADeadWorkerAreLoggedOut(t *testing.T) {
 				require.NoError(t, ncn.Backup(t.Context(), s.worker, ncn.Worker))
 				s.cutPower("ncn-w002")
 				time.Sleep(time.Hour)
+
 				require.NoError(t, ncn.Rebuild(t.Context(), s.worker, ncn.Worker, ncn.Unreachable()))
+
 				require.Equal(t, 2, s.Machine("ncn-w002").Generation())
 				s.requireAllLoggedIn()
 			})
@@ -235,27 +256,35 @@ func TestClientsOfADeadWorkerAreLoggedOut(t *testing.T) {
 // A target lists about 100 clients, and one command reaches 512.
 func TestDeadISCSIClientStopsNothing(t *testing.T) {
 	for _, count := range []int{2, 600} {
-		onISCSISite(t, fakes.Layout{Compute: count}, func(t *testing.T, s *iscsiSite) {
-			dead := s.clients[count-1]
-			s.Compute().PowerOff(dead)
-			require.NoError(t, ncn.Rebuild(t.Context(), s.worker, ncn.Worker))
-			s.requireAllLoggedIn(dead)
+		t.Run(fmt.Sprint(count, " clients"), func(t *testing.T) {
+			onISCSISite(t, fakes.Layout{Compute: count}, func(t *testing.T, s *iscsiSite) {
+				dead := s.clients[count-1]
+				s.Compute().PowerOff(dead)
+
+				require.NoError(t, ncn.Rebuild(t.Context(), s.worker, ncn.Worker))
+
+				s.requireAllLoggedIn(dead)
+			})
 		})
 	}
 }
 
 func TestHungISCSIClientIsRefusedUntilWaived(t *testing.T) {
 	for _, count := range []int{2, 200} {
-		onISCSISite(t, fakes.Layout{Compute: count}, func(t *testing.T, s *iscsiSite) {
-			s.site.NewID, s.stale = nil, simenv.ApplicationNode // the last one in a target's list
-			fakeaccess.ClusterOf(s.Cluster).ISCSIClient(s.stale).SetHung(true)
-			err := ncn.Rebuild(t.Context(), s.worker, ncn.Worker)
-			require.ErrorIs(t, err, lifecycle.Precondition)
-			require.ErrorContains(t, err, s.stale)
-			require.Empty(t, s.Calls())
+		t.Run(fmt.Sprint(count, " clients"), func(t *testing.T) {
+			onISCSISite(t, fakes.Layout{Compute: count}, func(t *testing.T, s *iscsiSite) {
+				s.site.NewID = nil
+				s.stale = simenv.ApplicationNode // the last one in a target's list
+				s.client(s.stale).SetHung(true)
 
-			require.NoError(t, ncn.Rebuild(t.Context(), s.worker, ncn.Worker, ncn.Waive("iscsi-clients", "test")))
-			s.requireAllLoggedIn(s.stale)
+				err := ncn.Rebuild(t.Context(), s.worker, ncn.Worker)
+				require.ErrorIs(t, err, lifecycle.Precondition)
+				require.ErrorContains(t, err, s.stale)
+				require.Empty(t, s.Calls())
+
+				require.NoError(t, ncn.Rebuild(t.Context(), s.worker, ncn.Worker, ncn.Waive("iscsi-clients", "test")))
+				s.requireAllLoggedIn(s.stale)
+			})
 		})
 	}
 }
@@ -263,10 +292,12 @@ func TestHungISCSIClientIsRefusedUntilWaived(t *testing.T) {
 func TestRefusalNamesOnlyTheFirstISCSIClients(t *testing.T) {
 	onISCSISite(t, fakes.Layout{Compute: 300}, func(t *testing.T, s *iscsiSite) {
 		for _, client := range s.clients {
-			fakeaccess.ClusterOf(s.Cluster).ISCSIClient(client).SetHung(true)
+			s.client(client).SetHung(true)
 		}
+
 		err := ncn.Rebuild(t.Context(), s.worker, ncn.Worker)
-		require.ErrorContains(t, err, "296 more")
+
+		require.ErrorContains(t, err, "296 more", "5 of the 301 clients are named")
 		require.Less(t, len(err.Error()), 1000)
 	})
 }
@@ -275,8 +306,9 @@ func TestISCSIClientThatHangsLaterFailsTheRun(t *testing.T) {
 	for step, generation := range map[string]int{"iscsi-logout": 1, "iscsi-login": 2} {
 		t.Run(step, func(t *testing.T) {
 			onISCSISite(t, fakes.Layout{}, func(t *testing.T, s *iscsiSite) {
-				client := fakeaccess.ClusterOf(s.Cluster).ISCSIClient(s.clients[0])
+				client := s.client(s.clients[0])
 				s.beforeStep(step, func() { client.SetHung(true) })
+
 				require.ErrorContains(t, ncn.Rebuild(t.Context(), s.worker, ncn.Worker), s.clients[0])
 				require.Equal(t, generation, s.Machine("ncn-w002").Generation())
 
@@ -294,6 +326,7 @@ func TestISCSIClientsAreReachedThroughAnotherMaster(t *testing.T) {
 	onISCSISite(t, fakes.Layout{}, func(t *testing.T, s *iscsiSite) {
 		s.Fail(fakes.Exec.Command("csm.iscsi-status").On("ncn-m001"), lifecycle.Denied)
 		s.Hang(fakes.Exec.Command("csm.iscsi-change").On("ncn-m001").Times(2))
+
 		require.NoError(t, ncn.Rebuild(t.Context(), s.worker, ncn.Worker))
 		s.requireAllLoggedIn()
 	})
@@ -311,11 +344,13 @@ func TestISCSISessionsOfSeveralWorkersAtOnce(t *testing.T) {
 		fewest := make(chan int, 1)
 		fewest <- len(s.workers)
 		s.beforeStep("iscsi-login", func() {
-			fewest <- min(<-fewest, len(fakeaccess.ClusterOf(s.Cluster).ISCSIClient(s.clients[0]).Targets()))
+			fewest <- min(<-fewest, len(s.client(s.clients[0]).Targets()))
 		})
 		spec := ncn.Spec{Op: ncn.OpRebuild, Role: ncn.Worker, Hosts: s.workers}
 		spec.Policy.MaxConcurrent = 3
+
 		require.NoError(t, s.jobs().Run(t.Context(), spec))
+
 		require.Contains(t, []int{2, 3}, <-fewest)
 		s.requireAllLoggedIn()
 	})
@@ -323,21 +358,24 @@ func TestISCSISessionsOfSeveralWorkersAtOnce(t *testing.T) {
 
 func TestISCSIWithoutHSMNeedsCompleteLists(t *testing.T) {
 	for count, want := range map[int]error{2: nil, 200: lifecycle.Precondition} {
-		onISCSISite(t, fakes.Layout{Compute: count}, func(t *testing.T, s *iscsiSite) {
-			services := s.CSM()
-			services.HSM = nil
-			csm.Configure(s.site, services)
-			require.ErrorIs(t, ncn.Rebuild(t.Context(), s.worker, ncn.Worker), want)
-			s.requireAllLoggedIn()
+		t.Run(fmt.Sprint(count, " clients"), func(t *testing.T) {
+			onISCSISite(t, fakes.Layout{Compute: count}, func(t *testing.T, s *iscsiSite) {
+				services := s.CSM()
+				services.HSM = nil
+				csm.Configure(s.site, services)
+
+				require.ErrorIs(t, ncn.Rebuild(t.Context(), s.worker, ncn.Worker), want)
+				s.requireAllLoggedIn()
+			})
 		})
 	}
 }
 
 // recordEvents returns the text of all later events.
 func (s *iscsiSite) recordEvents() *strings.Builder {
-	var said strings.Builder
-	s.site.Observer = func(e lifecycle.Event) { said.WriteString(e.String() + "\n") }
-	return &said
+	var events strings.Builder
+	s.site.Observer = func(e lifecycle.Event) { events.WriteString(e.String() + "\n") }
+	return &events
 }
 
 func (s *iscsiSite) runScript(node, name string, args ...string) string {
@@ -357,26 +395,30 @@ func TestWorkerThatAClientCannotSpareIsRefused(t *testing.T) {
 			client.SetServiceEnabled(unit, false)
 		}
 	}
-	for name, weaken := range map[string]func(*iscsiSite){
+	tests := map[string]func(*iscsiSite){
 		"iscsid": stop("iscsid.service"), "multipathd": stop("multipathd.service"),
 		"last path": func(s *iscsiSite) {
 			s.runScript("ncn-m001", "csm.iscsi-change", "ncn-w001", s.clients[0], "logout")
 			s.runScript("ncn-m001", "csm.iscsi-change", "ncn-w003", s.clients[0], "logout")
 		},
-	} {
+	}
+
+	for name, weaken := range tests {
 		t.Run(name, func(t *testing.T) {
 			onISCSISite(t, fakes.Layout{}, func(t *testing.T, s *iscsiSite) {
-				s.site.NewID, s.stale = nil, s.clients[0]
+				s.site.NewID = nil
+				s.stale = s.clients[0]
 				weaken(s)
 				calls := len(s.Calls())
+
 				err := ncn.Rebuild(t.Context(), s.worker, ncn.Worker)
 				require.ErrorIs(t, err, lifecycle.Precondition)
 				require.ErrorContains(t, err, s.stale)
 				require.Len(t, s.Calls(), calls)
 
-				said := s.recordEvents()
+				events := s.recordEvents()
 				require.NoError(t, ncn.Rebuild(t.Context(), s.worker, ncn.Worker, ncn.Waive("iscsi-clients", "test")))
-				require.Contains(t, said.String(), s.stale)
+				require.Contains(t, events.String(), s.stale)
 				require.Contains(t, s.runScript("ncn-w002", "csm.iscsi-target"), s.stale)
 				s.requireAllLoggedIn(s.stale)
 			})
@@ -391,23 +433,26 @@ func TestUpgradeWithoutLoginsLeavesTheLastPath(t *testing.T) {
 	}
 	onISCSISite(t, fakes.Layout{Release: fakes.CSM16}, func(t *testing.T, s *iscsiSite) {
 		removeAction(s.site, "iscsi-login")
+
 		require.ErrorContains(t, upgrade(s, nil), s.clients[0])
-		require.Equal(t, []string{"ncn-w003"}, fakeaccess.ClusterOf(s.Cluster).ISCSIClient(s.clients[0]).Targets())
+		require.Equal(t, []string{"ncn-w003"}, s.client(s.clients[0]).Targets())
 		require.Equal(t, 1, s.Machine("ncn-w003").Generation())
 	})
+
 	onISCSISite(t, fakes.Layout{Release: fakes.CSM16}, func(t *testing.T, s *iscsiSite) {
 		s.stale = s.clients[0]
 		s.OnCall(func(c fakes.Call) error {
-			fakeaccess.ClusterOf(s.Cluster).ISCSIClient(s.stale).SetHung(c.By.Step == "iscsi-login")
+			s.client(s.stale).SetHung(c.By.Step == "iscsi-login")
 			return nil
 		}, nil)
+
 		require.NoError(t, upgrade(s, ncn.Waive("iscsi-clients", "test")))
 		require.Contains(t, s.runScript("ncn-w003", "csm.iscsi-target"), s.stale)
 	})
 }
 
 func TestSessionsAreRenewedAfterAnInstallationWithoutLogout(t *testing.T) {
-	for name, install := range map[string]func(*testing.T, *iscsiSite){
+	tests := map[string]func(*testing.T, *iscsiSite){
 		"the armed worker resets itself": func(t *testing.T, s *iscsiSite) {
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
@@ -422,9 +467,11 @@ func TestSessionsAreRenewedAfterAnInstallationWithoutLogout(t *testing.T) {
 			}, nil)
 			s.site.Journal = first
 			require.Error(t, ncn.Rebuild(ctx, s.worker, ncn.Worker))
+
 			s.OnCall(nil, nil)
 			s.Machine("ncn-w002").Reboot()
 			time.Sleep(2 * time.Hour)
+
 			s.site.Journal = s.Journal().Process("second")
 			require.Error(t, s.jobs().Execute(t.Context(), "job-1"))
 			require.NoError(t, s.jobs().Continue(t.Context(), "job-1"))
@@ -438,17 +485,22 @@ func TestSessionsAreRenewedAfterAnInstallationWithoutLogout(t *testing.T) {
 					require.NoError(t, operation(t.Context(), s.worker, ncn.Worker), i)
 				}
 			}
+
 			run(ncn.PreRebuild, ncn.Backup, ncn.Drain, ncn.Wipe)
 			s.Machine("ncn-w002").PutNetworkFirst()
 			s.Machine("ncn-w002").Reboot()
 			time.Sleep(2 * time.Hour)
 			run(ncn.Restore, ncn.PostRebuild, ncn.PostRebuildKube)
 		},
-	} {
+	}
+
+	for name, install := range tests {
 		t.Run(name, func(t *testing.T) {
 			onISCSISite(t, fakes.Layout{}, func(t *testing.T, s *iscsiSite) {
 				s.wereAllStale = true
+
 				install(t, s)
+
 				require.Equal(t, 2, s.Machine("ncn-w002").Generation())
 				s.requireAllLoggedIn()
 			})
@@ -459,22 +511,24 @@ func TestSessionsAreRenewedAfterAnInstallationWithoutLogout(t *testing.T) {
 // A site of CSM 1.6 that boots by DVS has the label on all workers.
 func TestSiteWithoutLUNsNeedsNoTargets(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM16, Masters: 1, Workers: 4, Compute: 1})
-		fakeaccess.ClusterOf(w).SetProjectedImages(0)
-		w.EnableISCSIProjection(workers()...)
-		fakeaccess.ClusterOf(w).ISCSIClient(simenv.ApplicationNode).SetHung(true)
-		worker := w.Site().Host("ncn-w002")
+		cluster := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM16, Masters: 1, Workers: 4, Compute: 1})
+		fakeaccess.ClusterOf(cluster).SetProjectedImages(0)
+		cluster.EnableISCSIProjection(workers()...)
+		fakeaccess.ClusterOf(cluster).ISCSIClient(simenv.ApplicationNode).SetHung(true)
+		worker := cluster.Site().Host("ncn-w002")
+
 		require.NoError(t, ncn.Reboot(t.Context(), worker))
 		require.NoError(t, ncn.Rebuild(t.Context(), worker, ncn.Worker))
 
 		silent := []string{"ncn-w001"}
-		w.OnCall(func(c fakes.Call) error {
+		cluster.OnCall(func(c fakes.Call) error {
 			if c.Name == "csm.iscsi-target" && slices.Contains(silent, c.Host) {
 				return lifecycle.Unavailable.Errorf("injected")
 			}
 			return nil
 		}, nil)
 		require.NoError(t, ncn.Reboot(t.Context(), worker))
+
 		silent = append(silent, "ncn-w003")
 		require.ErrorIs(t, ncn.Reboot(t.Context(), worker), lifecycle.Precondition) // ncn-w004 is no target
 	})
@@ -483,14 +537,16 @@ func TestSiteWithoutLUNsNeedsNoTargets(t *testing.T) {
 func TestOldLUNsOfOtherTargetsStopTheLoginUntilWaived(t *testing.T) {
 	onISCSISite(t, fakes.Layout{}, func(t *testing.T, s *iscsiSite) {
 		fakeaccess.ClusterOf(s.Cluster).SetProjectedImages(2)
-		s.site.NewID, s.site.Timeouts.Services = nil, 11*time.Minute
+		s.site.NewID = nil
+		s.site.Timeouts.Services = 11 * time.Minute
+
 		err := ncn.Rebuild(t.Context(), s.worker, ncn.Worker)
 		require.ErrorContains(t, err, "iscsi-targets")
 		require.ErrorContains(t, err, s.site.Timeouts.Services.String())
 
-		said := s.recordEvents()
+		events := s.recordEvents()
 		require.NoError(t, ncn.Rebuild(t.Context(), s.worker, ncn.Worker, ncn.Waive("iscsi-targets", "test")))
-		require.Contains(t, said.String(), "only 2 of 3")
+		require.Contains(t, events.String(), "only 2 of 3")
 		s.requireAllLoggedIn()
 	})
 }
@@ -504,7 +560,9 @@ func TestHSMListsManagedNodes(t *testing.T) {
 		_, _ = io.WriteString(w, `{"Components":[{"ID":"x1c0s0b0n0","State":"Ready","Enabled":false},
 			{"ID":"x1c0s0b0n1","State":"Standby"},{"ID":"x1c0s1b0n0","State":"Empty"}]}`)
 	})
+
 	nodes, err := csm.NewServices(csm.Config{Gateway: "https://gateway", HTTP: client}).HSM.ManagedNodes(t.Context())
+
 	require.NoError(t, err)
 	require.Equal(t, []csm.ManagedNode{{XName: "x1c0s0b0n0", Ready: true}, {XName: "x1c0s0b0n1"}}, nodes)
 }

@@ -64,20 +64,23 @@ func (f *workerFixture) recordPulls(images ...string) *pullRunner {
 
 func TestListOfNexusImages(t *testing.T) {
 	digest := "registry.example.com:5000/x@sha256:" + strings.Repeat("a", 64)
-	for name, c := range map[string]struct {
+	tests := map[string]struct {
 		text string
 		want []string
 		kind lifecycle.Kind
 	}{
-		"some":    {"a/b:1\r\n#c/d:1\n\n a/b:1 \n" + digest, []string{"a/b:1", digest}, ""},
-		"empty":   {"\n# nothing\n", nil, lifecycle.NotFound},
-		"a flag":  {"a/b:1\n--all", nil, lifecycle.Invalid},
-		"a space": {"a/b:1 c/d:1", nil, lifecycle.Invalid},
-	} {
+		"some":    {text: "a/b:1\r\n#c/d:1\n\n a/b:1 \n" + digest, want: []string{"a/b:1", digest}},
+		"empty":   {text: "\n# nothing\n", want: nil, kind: lifecycle.NotFound},
+		"a flag":  {text: "a/b:1\n--all", want: nil, kind: lifecycle.Invalid},
+		"a space": {text: "a/b:1 c/d:1", want: nil, kind: lifecycle.Invalid},
+	}
+
+	for name, tt := range tests {
 		runOnWorkers(t, name, 2, func(t *testing.T, f *workerFixture) {
-			r := f.recordPulls(c.text)
-			f.requireKind(c.kind, "nexus-images")
-			require.Equal(t, c.want, r.pulled["ncn-w002"])
+			r := f.recordPulls(tt.text)
+
+			f.requireOutcome(tt.kind, "nexus-images")
+			require.Equal(t, tt.want, r.pulled["ncn-w002"])
 		})
 	}
 }
@@ -89,38 +92,44 @@ func TestOnlyWorkersThatCanTakeNexusPull(t *testing.T) {
 		require.NoError(f.t, f.Power().Do(fakes.AllowUnsafe(f.t.Context()), bmc, power.ActionOff))
 		time.Sleep(2 * time.Minute)
 	}
-	for name, c := range map[string]struct {
+	tests := map[string]struct {
 		workers int
-		spoil   func(*workerFixture)
+		change  func(*workerFixture)
 		want    []string
 		kind    lifecycle.Kind
 	}{
-		"all":             {3, func(*workerFixture) {}, []string{"ncn-w002", "ncn-w003"}, ""},
-		"cordoned":        {3, cordon, []string{"ncn-w003"}, ""},
-		"not ready":       {3, turnOff, []string{"ncn-w003"}, ""},
-		"none is left":    {2, cordon, nil, lifecycle.Timeout},
-		"the only worker": {1, func(*workerFixture) {}, nil, ""},
-	} {
-		runOnWorkers(t, name, c.workers, func(t *testing.T, f *workerFixture) {
-			c.spoil(f)
+		"all":             {workers: 3, change: func(*workerFixture) {}, want: []string{"ncn-w002", "ncn-w003"}},
+		"cordoned":        {workers: 3, change: cordon, want: []string{"ncn-w003"}},
+		"not ready":       {workers: 3, change: turnOff, want: []string{"ncn-w003"}},
+		"none is left":    {workers: 2, change: cordon, want: nil, kind: lifecycle.Timeout},
+		"the only worker": {workers: 1, change: func(*workerFixture) {}, want: nil},
+	}
+
+	for name, tt := range tests {
+		runOnWorkers(t, name, tt.workers, func(t *testing.T, f *workerFixture) {
+			tt.change(f)
 			r := f.recordPulls(nexusImage)
-			f.requireKind(c.kind, "nexus-images")
-			require.Equal(t, c.want, r.nodes())
+
+			f.requireOutcome(tt.kind, "nexus-images")
+			require.Equal(t, tt.want, r.nodes())
 		})
 	}
 }
 
 // The error names node, image and the last line of each failed pull.
 func TestFailedPullDoesNotStopTheOthers(t *testing.T) {
-	runOnWorkers(t, "", 3, func(t *testing.T, f *workerFixture) {
+	runOnWorkers(t, "3 workers", 3, func(t *testing.T, f *workerFixture) {
 		r := f.recordPulls(nexusImage, sidecarImage)
+		// Each of the two workers fails to pull a different image.
 		r.before = func(_ context.Context, node, image string) error {
 			if (node == "ncn-w002") != (image == nexusImage) {
 				return nil
 			}
 			return lifecycle.Internal.Errorf("%w", &lifecycle.ExitError{Status: 1, Stderr: "E1120 pulling\nFATA no\n"})
 		}
+
 		err := f.runAction(t.Context(), "nexus-images")
+
 		require.ErrorAs(t, err, new(*lifecycle.ExitError))
 		require.ErrorContains(t, err, "ncn-w002: cannot pull "+nexusImage+": exit status 1: FATA no")
 		require.ErrorContains(t, err, "ncn-w003: cannot pull "+sidecarImage)
@@ -131,11 +140,12 @@ func TestFailedPullDoesNotStopTheOthers(t *testing.T) {
 
 // Eight nodes pull at a time. A pull that hangs is tried again after ten minutes and a pause.
 func TestPullsAreBounded(t *testing.T) {
-	runOnWorkers(t, "", 21, func(t *testing.T, f *workerFixture) {
+	runOnWorkers(t, "21 workers", 21, func(t *testing.T, f *workerFixture) {
 		f.task.Job = "job"
 		r := f.recordPulls(nexusImage)
 		var hangs sync.Once
-		began, atOnce := time.Now(), 0
+		began := time.Now()
+		atOnce := 0
 		r.before = func(ctx context.Context, node, _ string) (err error) {
 			r.mu.Lock()
 			if time.Since(began) == 0 {
@@ -149,7 +159,9 @@ func TestPullsAreBounded(t *testing.T) {
 			time.Sleep(time.Minute)
 			return nil
 		}
-		f.requireKind("", "nexus-images")
+
+		f.requireOutcome(succeeds, "nexus-images")
+
 		require.Equal(t, 8, atOnce)
 		require.Len(t, r.pulled, 20)
 		require.InDelta(t, 11, time.Since(began).Minutes(), 1)
@@ -158,7 +170,7 @@ func TestPullsAreBounded(t *testing.T) {
 
 // In a job, a worker pulls again only after a failure, a boot, or before Nexus moves.
 func TestWorkerPullsOncePerJob(t *testing.T) {
-	runOnWorkers(t, "", 3, func(t *testing.T, f *workerFixture) {
+	runOnWorkers(t, "3 workers", 3, func(t *testing.T, f *workerFixture) {
 		r := f.recordPulls(nexusImage)
 		moveNexus := func(node string) {
 			list, err := f.Kube().Pods(t.Context(), kube.PodQuery{Namespace: "nexus", Labels: "app=nexus"})
@@ -173,9 +185,10 @@ func TestWorkerPullsOncePerJob(t *testing.T) {
 		})
 		pull := func() []string {
 			clear(r.pulled)
-			f.requireKind("", "nexus-images")
+			f.requireOutcome(succeeds, "nexus-images")
 			return r.nodes()
 		}
+
 		moveNexus("ncn-w003")
 		all := []string{"ncn-w002", "ncn-w003"}
 		require.Equal(t, all, pull())
@@ -188,7 +201,7 @@ func TestWorkerPullsOncePerJob(t *testing.T) {
 			}
 			return nil
 		}
-		f.requireKind(lifecycle.Internal, "nexus-images")
+		f.requireOutcome(lifecycle.Internal, "nexus-images")
 		r.before = nil
 		require.Equal(t, []string{"ncn-w002"}, pull(), "after a failure")
 		require.Empty(t, pull())
@@ -199,10 +212,13 @@ func TestWorkerPullsOncePerJob(t *testing.T) {
 			time.Sleep(20 * time.Minute)
 		}
 		require.Equal(t, []string{"ncn-w002"}, pull(), "after a boot")
+
 		f.setNexusImages(nexusImage, sidecarImage)
 		require.Equal(t, all, pull(), "another list of images")
+
 		f.task.Job = "next"
 		require.Equal(t, all, pull(), "another job")
+
 		moveNexus(worker)
 		require.Equal(t, all, pull(), "Nexus is about to move")
 	})
@@ -210,12 +226,13 @@ func TestWorkerPullsOncePerJob(t *testing.T) {
 
 // The pulls fail if they are canceled before all have begun, even if the running ones succeed.
 func TestCanceledPullsAreNoSuccess(t *testing.T) {
-	runOnWorkers(t, "", 2, func(t *testing.T, f *workerFixture) {
+	runOnWorkers(t, "2 workers", 2, func(t *testing.T, f *workerFixture) {
 		ctx, cancel := context.WithCancel(t.Context())
 		f.recordPulls(nexusImage, sidecarImage).before = func(context.Context, string, string) error {
 			cancel()
 			return nil
 		}
+
 		require.Equal(t, lifecycle.Canceled, lifecycle.KindOf(f.runAction(ctx, "nexus-images")))
 	})
 }

@@ -56,54 +56,57 @@ func newTestSCSD(r cannedResponse) lifecycle.Credentials {
 
 func TestSCSD(t *testing.T) {
 	const good = `{"Xname":"x3000c0s7b0","Username":"root","Password":"canary","StatusCode":200,"StatusMsg":"OK"}`
-	with := func(old, with string) string { return `{"Targets":[` + strings.Replace(good, old, with, 1) + `]}` }
-	for _, tt := range []struct {
+	with := func(from, to string) string { return `{"Targets":[` + strings.Replace(good, from, to, 1) + `]}` }
+	tests := []struct {
 		name     string
 		response cannedResponse
 		kind     lifecycle.Kind // "" is root, canary
 	}{
-		{"as the service responds", cannedResponse{200, "", `{"Targets":[` + good + `]}`}, ""},
-		{"as its document has it", cannedResponse{200, "", ` [` + good + `]`}, ""},
-		{"left out", cannedResponse{200, "", `{"Targets":null}`}, lifecycle.NotFound},
-		{"left out, as the document has it", cannedResponse{200, "", `[]`}, lifecycle.NotFound},
-		{"not found", cannedResponse{200, "", with(`200`, `404`)}, lifecycle.NotFound},
-		{"without a StatusCode", cannedResponse{200, "", with(`"StatusCode":200,`, ``)}, lifecycle.Unavailable},
+		{"as the service responds", okJSON(`{"Targets":[` + good + `]}`), ""},
+		{"as its document has it", okJSON(` [` + good + `]`), ""},
+		{"left out", okJSON(`{"Targets":null}`), lifecycle.NotFound},
+		{"left out, as the document has it", okJSON(`[]`), lifecycle.NotFound},
+		{"not found", okJSON(with(`200`, `404`)), lifecycle.NotFound},
+		{"without a StatusCode", okJSON(with(`"StatusCode":200,`, ``)), lifecycle.Unavailable},
 		{
-			"Vault is away", cannedResponse{200, "", with(`200,"StatusMsg":"OK"`, `500,"StatusMsg":"canary"`)},
+			"Vault is unavailable", okJSON(with(`200,"StatusMsg":"OK"`, `500,"StatusMsg":"canary"`)),
 			lifecycle.Unavailable,
 		},
-		{"202 is not 200", cannedResponse{200, "", with(`200`, `202`)}, lifecycle.Unavailable},
-		{"empty password", cannedResponse{200, "", with(`"canary"`, `"<empty>"`)}, lifecycle.NotFound},
-		{"no password", cannedResponse{200, "", with(`,"Password":"canary"`, ``)}, lifecycle.NotFound},
-		{"empty name", cannedResponse{200, "", with(`"root"`, `"<empty>"`)}, lifecycle.NotFound},
-		{"no name", cannedResponse{200, "", with(`"root"`, `""`)}, lifecycle.NotFound},
-		{"another BMC", cannedResponse{200, "", with(`x3000c0s7b0`, `x3000c0s8b0`)}, lifecycle.Internal},
-		{"a secret for a name", cannedResponse{200, "", with(`x3000c0s7b0`, `canary`)}, lifecycle.Internal},
-		{"two", cannedResponse{200, "", `[` + good + `,` + good + `]`}, lifecycle.Internal},
-		{"an object of another kind", cannedResponse{200, "", `{"canary":"canary"}`}, lifecycle.Invalid},
-		{"null", cannedResponse{200, "", `null`}, lifecycle.Invalid},
-		{"a string", cannedResponse{200, "", `"canary"`}, lifecycle.Invalid},
-		{"targets of another kind", cannedResponse{200, "", `{"Targets":"canary"}`}, lifecycle.Invalid},
-		{"a number for a password", cannedResponse{200, "", with(`"canary"`, `7`)}, lifecycle.Invalid},
-		{"a string for a code", cannedResponse{200, "", with(`200`, `"canary"`)}, lifecycle.Invalid},
-		{"cut", cannedResponse{200, "", `{"Targets":[` + good}, lifecycle.Invalid},
-		{"more", cannedResponse{200, "", `{"Targets":[` + good + `]}canary`}, lifecycle.Invalid},
-		{"too much", cannedResponse{200, "", strings.Repeat("canary", 1<<18)}, lifecycle.Invalid},
+		{"202 is not 200", okJSON(with(`200`, `202`)), lifecycle.Unavailable},
+		{"empty password", okJSON(with(`"canary"`, `"<empty>"`)), lifecycle.NotFound},
+		{"no password", okJSON(with(`,"Password":"canary"`, ``)), lifecycle.NotFound},
+		{"empty name", okJSON(with(`"root"`, `"<empty>"`)), lifecycle.NotFound},
+		{"no name", okJSON(with(`"root"`, `""`)), lifecycle.NotFound},
+		{"another BMC", okJSON(with(`x3000c0s7b0`, `x3000c0s8b0`)), lifecycle.Internal},
+		{"a secret for a name", okJSON(with(`x3000c0s7b0`, `canary`)), lifecycle.Internal},
+		{"two", okJSON(`[` + good + `,` + good + `]`), lifecycle.Internal},
+		{"an object of another kind", okJSON(`{"canary":"canary"}`), lifecycle.Invalid},
+		{"null", okJSON(`null`), lifecycle.Invalid},
+		{"a string", okJSON(`"canary"`), lifecycle.Invalid},
+		{"targets of another kind", okJSON(`{"Targets":"canary"}`), lifecycle.Invalid},
+		{"a number for a password", okJSON(with(`"canary"`, `7`)), lifecycle.Invalid},
+		{"a string for a code", okJSON(with(`200`, `"canary"`)), lifecycle.Invalid},
+		{"cut", okJSON(`{"Targets":[` + good), lifecycle.Invalid},
+		{"more", okJSON(`{"Targets":[` + good + `]}canary`), lifecycle.Invalid},
+		{"too much", okJSON(strings.Repeat("canary", 1<<18)), lifecycle.Invalid},
 		{
-			"Vault is switched off", cannedResponse{410, rfc9457, `{"title":"canary","detail":"canary"}`},
+			"Vault is switched off", cannedResponse{410, problemJSON, `{"title":"canary","detail":"canary"}`},
 			lifecycle.NotFound,
 		},
-		{"bad request", cannedResponse{400, rfc9457, `{"detail":"canary"}`}, lifecycle.Invalid},
+		{"bad request", cannedResponse{400, problemJSON, `{"detail":"canary"}`}, lifecycle.Invalid},
 		{"unauthenticated", cannedResponse{401, "text/plain", `canary`}, lifecycle.Unauthenticated},
 		{
 			"denied", cannedResponse{403, "application/json", `{"error":"canary","error_description":"canary"}`},
 			lifecycle.Denied,
 		},
 		{"broken", cannedResponse{500, "text/plain", `canary-token canary`}, lifecycle.Unavailable},
-	} {
+	}
+
+	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				cred, err := newTestSCSD(tt.response).Credential(t.Context(), bmcName)
+
 				require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
 				if err == nil {
 					require.Equal(t, newCredential("root", "canary"), cred)
@@ -123,16 +126,15 @@ func TestBMCRequests(t *testing.T) {
 	hc := newHandlerClient(func(w http.ResponseWriter, r *http.Request) {
 		seen = append(seen, fmt.Sprint(r.Method, " ", r.URL, " ", r.Header.Get("Authorization"), " ",
 			r.Header.Get("X-Vault-Token")))
-		_, _ = io.WriteString(
-			w,
-			`{"data":{"Username":"u","Password":"p"},"Targets":[{"Xname":"x3000c0s7b0","Username":"u","Password":"p","StatusCode":200}]}`,
-		)
+		_, _ = io.WriteString(w, `{"data":{"Username":"u","Password":"p"},`+ // for Vault
+			`"Targets":[{"Xname":"x3000c0s7b0","Username":"u","Password":"p","StatusCode":200}]}`) // for SCSD
 	})
 	scsd := csm.NewSCSD(csm.Config{Gateway: "https://gw.test", HTTP: hc, Tokens: staticTokenSource("tok")})
 	vault := csm.NewVault(csm.VaultConfig{URL: "http://vault.test:8200/", HTTP: hc, Tokens: staticTokenSource("tok")})
 	elsewhere := csm.NewVault(csm.VaultConfig{
 		URL: "http://vault.test:8200", HTTP: hc, Tokens: staticTokenSource("tok"), Path: "/kv/bmcs/",
 	})
+
 	for _, source := range []lifecycle.Credentials{scsd, vault, elsewhere} {
 		cred, err := source.Credential(t.Context(), bmcName)
 		require.NoError(t, err)
@@ -144,6 +146,7 @@ func TestBMCRequests(t *testing.T) {
 		"GET http://vault.test:8200/v1/kv/bmcs/x3000c0s7b0  tok",
 	}
 	require.Equal(t, want, seen)
+
 	for _, name := range []string{
 		"", "token", "bmc/", "bmc/10.1.0.7", "bmc/x3000c0s7b0,x3000c0s8b0", "bmc/../x3000c0s7b0", "bmc/x3000c0s7b0n0",
 		"x3000c0s7b0", "BMC/x3000c0s7b0",
@@ -154,6 +157,7 @@ func TestBMCRequests(t *testing.T) {
 		}
 	}
 	require.Equal(t, want, seen)
+
 	for _, source := range []lifecycle.Credentials{
 		csm.NewSCSD(csm.Config{}), csm.NewVault(csm.VaultConfig{Tokens: staticTokenSource("tok")}),
 		csm.NewVault(csm.VaultConfig{URL: "http://vault.test"}),
@@ -164,14 +168,17 @@ func TestBMCRequests(t *testing.T) {
 }
 
 func FuzzSCSD(f *testing.F) {
-	for _, body := range []string{
+	seeds := []string{
 		`{"Targets":[{"Xname":"x3000c0s7b0","Username":"root","Password":"p","StatusCode":200}]}`, `[]`,
 		`{"Targets":null}`, `null`, `{}`, htmlPage,
-	} {
+	}
+
+	for _, body := range seeds {
 		f.Add(body)
 	}
+
 	f.Fuzz(func(t *testing.T, body string) {
-		cred, err := newTestSCSD(cannedResponse{200, "", body}).Credential(t.Context(), bmcName)
+		cred, err := newTestSCSD(okJSON(body)).Credential(t.Context(), bmcName)
 		if err != nil {
 			require.Contains(t, []lifecycle.Kind{
 				lifecycle.Internal, lifecycle.Invalid, lifecycle.NotFound, lifecycle.Unavailable,
@@ -212,11 +219,9 @@ func (v *fakeVault) handleRequest(w http.ResponseWriter, r *http.Request) {
 	case v.read.status != 0:
 		v.read.writeResponse(w, r)
 	default:
-		_, _ = fmt.Fprintf(
-			w,
-			`{"data":{"Xname":"x3000c0s7b0","URL":"","Username":"root","Password":%q},"lease_duration":2764800,"auth":null}`,
-			v.password,
-		)
+		const format = `{"data":{"Xname":"x3000c0s7b0","URL":"","Username":"root","Password":%q},` +
+			`"lease_duration":2764800,"auth":null}`
+		_, _ = fmt.Fprintf(w, format, v.password)
 	}
 }
 
@@ -229,63 +234,97 @@ func (v *fakeVault) newClients() (lifecycle.Credentials, lifecycle.TokenSource) 
 }
 
 func TestVault(t *testing.T) {
-	for _, tt := range []struct {
+	tests := []struct {
 		name        string
 		login, read cannedResponse
 		kind        lifecycle.Kind
 	}{
-		{"fine", cannedResponse{}, cannedResponse{}, ""},
-		{"no secret", cannedResponse{}, cannedResponse{404, "application/json", `{"errors":[]}`}, lifecycle.NotFound},
-		{"no password", cannedResponse{}, cannedResponse{200, "", `{"data":{"Username":"root"}}`}, lifecycle.NotFound},
-		{"no user", cannedResponse{}, cannedResponse{200, "", `{"data":{"Password":"canary"}}`}, lifecycle.NotFound},
+		{name: "fine"},
 		{
-			"no data", cannedResponse{}, cannedResponse{200, "", `{"data":null,"warnings":["canary"]}`},
-			lifecycle.Invalid,
+			name: "no secret",
+			read: cannedResponse{404, "application/json", `{"errors":[]}`},
+			kind: lifecycle.NotFound,
 		},
 		{
-			"version 2 of the store", cannedResponse{}, cannedResponse{
-				200, "", `{"data":{"data":{"Username":"root","Password":"canary"}}}`,
-			}, lifecycle.NotFound,
+			name: "no password",
+			read: okJSON(`{"data":{"Username":"root"}}`),
+			kind: lifecycle.NotFound,
 		},
 		{
-			"a number", cannedResponse{}, cannedResponse{200, "", `{"data":{"Username":"root","Password":7}}`},
-			lifecycle.Invalid,
-		},
-		{"a list", cannedResponse{}, cannedResponse{200, "", `["canary"]`}, lifecycle.Invalid},
-		{
-			"not ours to read", cannedResponse{}, cannedResponse{403, "application/json", `{"errors":["canary"]}`},
-			lifecycle.Denied,
+			name: "no user",
+			read: okJSON(`{"data":{"Password":"canary"}}`),
+			kind: lifecycle.NotFound,
 		},
 		{
-			"sealed", cannedResponse{}, cannedResponse{
+			name: "no data",
+			read: okJSON(`{"data":null,"warnings":["canary"]}`),
+			kind: lifecycle.Invalid,
+		},
+		{
+			name: "version 2 of the store",
+			read: okJSON(`{"data":{"data":{"Username":"root","Password":"canary"}}}`),
+			kind: lifecycle.NotFound,
+		},
+		{
+			name: "a number",
+			read: okJSON(`{"data":{"Username":"root","Password":7}}`),
+			kind: lifecycle.Invalid,
+		},
+		{name: "a list", read: okJSON(`["canary"]`), kind: lifecycle.Invalid},
+		{
+			name: "not ours to read",
+			read: cannedResponse{403, "application/json", `{"errors":["canary"]}`},
+			kind: lifecycle.Denied,
+		},
+		{
+			name: "sealed",
+			read: cannedResponse{
 				503, "application/json", `{"errors":["Vault is sealed"],"detail":"canary"}`,
-			}, lifecycle.Unavailable,
+			},
+			kind: lifecycle.Unavailable,
 		},
-		{"a redirect", cannedResponse{}, cannedResponse{307, "", ``}, lifecycle.Invalid},
+		{name: "a redirect", read: statusOnly(307), kind: lifecycle.Invalid},
 		{
-			"the login is refused", cannedResponse{403, "application/json",
-				`{"errors":["permission denied"],"detail":"canary"}`}, cannedResponse{}, lifecycle.Unauthenticated,
-		},
-		{
-			"no such role", cannedResponse{400, "text/plain", `invalid role name, and canary-jwt`}, cannedResponse{},
-			lifecycle.Invalid,
-		},
-		{"login is away", cannedResponse{500, "text/plain", `canary`}, cannedResponse{}, lifecycle.Unavailable},
-		{
-			"a login without a token", cannedResponse{200, "", `{"auth":null,"data":"canary"}`}, cannedResponse{},
-			lifecycle.Unavailable,
+			name: "the login is refused",
+			login: cannedResponse{403, "application/json",
+				`{"errors":["permission denied"],"detail":"canary"}`},
+			kind: lifecycle.Unauthenticated,
 		},
 		{
-			"a login with an odd token", cannedResponse{200, "", `{"auth":{"client_token":["canary"]}}`},
-			cannedResponse{}, lifecycle.Invalid,
+			name:  "no such role",
+			login: cannedResponse{400, "text/plain", `invalid role name, and canary-jwt`},
+			kind:  lifecycle.Invalid,
 		},
-		{"a page for a login", cannedResponse{200, "text/html", `<html>canary`}, cannedResponse{}, lifecycle.Invalid},
-	} {
+		{
+			name:  "login is unavailable",
+			login: cannedResponse{500, "text/plain", `canary`},
+			kind:  lifecycle.Unavailable,
+		},
+		{
+			name:  "a login without a token",
+			login: okJSON(`{"auth":null,"data":"canary"}`),
+			kind:  lifecycle.Unavailable,
+		},
+		{
+			name:  "a login with an odd token",
+			login: okJSON(`{"auth":{"client_token":["canary"]}}`),
+			kind:  lifecycle.Invalid,
+		},
+		{
+			name:  "a page for a login",
+			login: cannedResponse{200, "text/html", `<html>canary`},
+			kind:  lifecycle.Invalid,
+		},
+	}
+
+	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				v := &fakeVault{lease: "3600", password: "canary", login: tt.login, read: tt.read}
 				client, _ := v.newClients()
+
 				cred, err := client.Credential(t.Context(), bmcName)
+
 				require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
 				if err == nil {
 					require.Equal(t, newCredential("root", "canary"), cred)
@@ -296,19 +335,24 @@ func TestVault(t *testing.T) {
 			})
 		})
 	}
+
 	for name, cfg := range map[string]csm.VaultLoginConfig{
-		"no role": {URL: "http://vault.test", JWT: staticTokenSource("canary")}, "no JWT": {URL: "http://vault.test",
-			Role: "ncn"}, "no URL": {Role: "ncn", JWT: staticTokenSource("canary")},
+		"no role": {URL: "http://vault.test", JWT: staticTokenSource("canary")},
+		"no JWT":  {URL: "http://vault.test", Role: "ncn"},
+		"no URL":  {Role: "ncn", JWT: staticTokenSource("canary")},
 	} {
-		_, err := csm.NewVaultLogin(cfg).Token(t.Context(), false)
-		require.Equal(t, lifecycle.Invalid, lifecycle.KindOf(err), name)
-		assertNoSecretInError(t, err)
+		t.Run(name, func(t *testing.T) {
+			_, err := csm.NewVaultLogin(cfg).Token(t.Context(), allowCached)
+			require.Equal(t, lifecycle.Invalid, lifecycle.KindOf(err))
+			assertNoSecretInError(t, err)
+		})
 	}
+
 	broken := tokenSourceFunc(func(bool) (lifecycle.Secret, error) {
 		return lifecycle.Secret{}, lifecycle.Denied.Errorf("no")
 	})
-	_, err := csm.NewVaultLogin(csm.VaultLoginConfig{URL: "http://vault.test", Role: "ncn", JWT: broken}).Token(
-		t.Context(), false)
+	login := csm.NewVaultLogin(csm.VaultLoginConfig{URL: "http://vault.test", Role: "ncn", JWT: broken})
+	_, err := login.Token(t.Context(), allowCached)
 	require.ErrorIs(t, err, lifecycle.Denied)
 }
 
@@ -324,10 +368,12 @@ func TestVaultRotation(t *testing.T) {
 			require.NoError(t, err)
 			return cred.Password.Reveal()
 		}
+
 		require.Equal(t, "one", password())
 		v.password = "two"
 		require.Equal(t, "two", password())
 		require.Equal(t, 1, v.logins)
+
 		time.Sleep(270*time.Second - time.Millisecond)
 		require.Equal(t, "two", password())
 		require.Equal(t, 1, v.logins)
@@ -335,10 +381,11 @@ func TestVaultRotation(t *testing.T) {
 		require.Equal(t, "two", password())
 		require.Equal(t, 2, v.logins)
 
-		v.good = "somebody else's" // Vault was restarted, and knows ours no more
+		v.good = "another token" // Vault was restarted, and has lost our token
 		require.Equal(t, "two", password())
 		require.Equal(t, 3, v.logins)
-		v.read = cannedResponse{403, "", ""} // it knows us, and will not let us
+
+		v.read = statusOnly(403) // the token is valid, but may not read the secret
 		_, err := client.Credential(t.Context(), bmcName)
 		require.ErrorIs(t, err, lifecycle.Denied)
 		require.Equal(t, 4, v.logins, "one more login, not many")
@@ -346,38 +393,43 @@ func TestVaultRotation(t *testing.T) {
 		for _, lease := range []string{"0", "-7", "10", `"x"`, "1e99", "9223372036854775807"} {
 			v.lease = lease
 			before := v.logins
-			_, err := login.Token(t.Context(), true)
+			_, err := login.Token(t.Context(), forceFresh)
 			require.Equal(t, lease == `"x"`, err != nil, "%s: %v", lease, err)
 			require.Greater(t, v.logins, before)
 		}
+
 		before := v.logins
 		time.Sleep(24*time.Hour - 31*time.Second)
-		_, err = login.Token(t.Context(), false)
+		_, err = login.Token(t.Context(), allowCached)
 		require.NoError(t, err)
 		require.Equal(t, before, v.logins)
 		time.Sleep(time.Second)
-		_, err = login.Token(t.Context(), false)
+		_, err = login.Token(t.Context(), allowCached)
 		require.NoError(t, err)
-		require.Equal(t, before+1, v.logins, "nothing is believed to last for longer than a day")
+		require.Equal(t, before+1, v.logins, "no token is cached for longer than a day")
 	})
 }
 
 func FuzzVault(f *testing.F) {
-	for _, body := range []string{
+	seeds := []string{
 		`{"data":{"Username":"root","Password":"p"}}`, `{"data":null}`,
 		`{"auth":{"client_token":"t","lease_duration":60}}`, `[]`, `null`, htmlPage,
-	} {
+	}
+
+	for _, body := range seeds {
 		f.Add(body)
 	}
+
 	f.Fuzz(func(t *testing.T, body string) {
-		hc := newHandlerClient(cannedResponse{200, "", body}.writeResponse)
+		hc := newHandlerClient(okJSON(body).writeResponse)
 		cred, err := csm.NewVault(csm.VaultConfig{
 			URL: "http://vault.test", HTTP: hc, Tokens: staticTokenSource("t"),
 		}).Credential(t.Context(), bmcName)
 		require.Equal(t, err == nil, cred.Username != "" && !cred.Password.IsZero())
+
 		token, err := csm.NewVaultLogin(csm.VaultLoginConfig{
 			URL: "http://vault.test", HTTP: hc, Role: "r", JWT: staticTokenSource("j"),
-		}).Token(t.Context(), false)
+		}).Token(t.Context(), allowCached)
 		require.Equal(t, err == nil, !token.IsZero())
 	})
 }
@@ -385,10 +437,10 @@ func FuzzVault(f *testing.F) {
 // countingCredentials counts lookups, and records the invalidated names.
 type countingCredentials struct {
 	lifecycle.Credentials
-	mu     sync.Mutex
-	n      int
-	forgot []string
-	hold   chan struct{} // a response waits for it, where there is one
+	mu          sync.Mutex
+	n           int
+	invalidated []string
+	hold        chan struct{} // if set, each response waits until it is closed
 }
 
 func (c *countingCredentials) Credential(ctx context.Context, name string) (lifecycle.Credential, error) {
@@ -403,36 +455,39 @@ func (c *countingCredentials) Credential(ctx context.Context, name string) (life
 	return cred, err
 }
 
-func (c *countingCredentials) Invalidate(name string) { c.forgot = append(c.forgot, name) }
+func (c *countingCredentials) Invalidate(name string) { c.invalidated = append(c.invalidated, name) }
 
 func TestChain(t *testing.T) {
-	first, second := &countingCredentials{
-		Credentials: lifecycle.StaticCredentials{"a": newCredential("u", "first")},
-	}, &countingCredentials{Credentials: lifecycle.StaticCredentials{
+	first := &countingCredentials{Credentials: lifecycle.StaticCredentials{"a": newCredential("u", "first")}}
+	second := &countingCredentials{Credentials: lifecycle.StaticCredentials{
 		"a": newCredential("u", "second"), "b": newCredential("u", "b"),
 	}}
 	chain := csm.Chain{first, second}
+
 	for name, want := range map[string]string{"a": "first", "b": "b"} {
 		cred, err := chain.Credential(t.Context(), name)
 		require.NoError(t, err)
 		require.Equal(t, want, cred.Password.Reveal())
 	}
 	require.Equal(t, 1, second.n, "the first response counts")
+
 	_, err := chain.Credential(t.Context(), "c")
 	require.ErrorIs(t, err, lifecycle.NotFound)
 	require.Regexp(t, `none of 2 sources has "c".*: 1\. .*"c".*; 2\. .*"c"`, err.Error())
 
 	n := second.n
 	_, err = csm.Chain{brokenKeys{}, second}.Credential(t.Context(), "b")
-	require.ErrorIs(t, err, lifecycle.Unavailable, "what cannot be asked may have another secret")
+	require.ErrorIs(t, err, lifecycle.Unavailable, "the unavailable source may have a different secret")
 	require.Equal(t, n, second.n)
+
 	for _, bad := range []csm.Chain{nil, {}, {nil}, {first, nil}} {
 		_, err = bad.Credential(t.Context(), "c")
 		require.ErrorIs(t, err, lifecycle.Invalid)
 	}
+
 	csm.Chain{first, lifecycle.StaticCredentials{}, second}.Invalidate("a")
-	require.Equal(t, []string{"a"}, first.forgot)
-	require.Equal(t, []string{"a"}, second.forgot)
+	require.Equal(t, []string{"a"}, first.invalidated)
+	require.Equal(t, []string{"a"}, second.invalidated)
 }
 
 // A credential is cached for a minute, or until it is invalidated.
@@ -447,6 +502,7 @@ func TestCache(t *testing.T) {
 			require.NoError(t, err)
 			return cred.Password.Reveal()
 		}
+
 		require.Equal(t, "one", password("a"))
 		store["a"] = newCredential("u", "two")
 		time.Sleep(time.Minute - time.Millisecond)
@@ -455,13 +511,14 @@ func TestCache(t *testing.T) {
 		require.Equal(t, 2, source.n)
 		time.Sleep(time.Millisecond)
 		require.Equal(t, "two", password("a"))
+
 		store["a"] = newCredential("u", "three")
 		cache.Invalidate("b")
 		cache.Invalidate("nobody")
 		require.Equal(t, "two", password("a"))
 		cache.Invalidate("a")
 		require.Equal(t, "three", password("a"))
-		require.Equal(t, []string{"b", "nobody", "a"}, source.forgot)
+		require.Equal(t, []string{"b", "nobody", "a"}, source.invalidated)
 
 		delete(store, "a")
 		cache.Invalidate("a")
@@ -472,6 +529,7 @@ func TestCache(t *testing.T) {
 			require.Equal(t, n+1, source.n)
 		}
 	})
+
 	_, err := csm.NewCache(nil, 0).Credential(t.Context(), "a")
 	require.ErrorIs(t, err, lifecycle.Invalid)
 	_, err = csm.NewCache(lifecycle.StaticCredentials{"a": newCredential("u", "p")}, -1).Credential(t.Context(), "a")
@@ -485,12 +543,14 @@ func TestCacheSharesLookupInFlight(t *testing.T) {
 		store := lifecycle.StaticCredentials{"a": newCredential("u", "old")}
 		source := &countingCredentials{Credentials: store, hold: make(chan struct{})}
 		cache := csm.NewCache(source, time.Hour)
+
 		var wg sync.WaitGroup
 		for range 20 {
 			wg.Go(func() { _, _ = cache.Credential(t.Context(), "a") })
 		}
 		synctest.Wait()
 		require.Equal(t, 1, source.n)
+
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		_, err := cache.Credential(ctx, "a")
@@ -502,9 +562,10 @@ func TestCacheSharesLookupInFlight(t *testing.T) {
 		cache.Invalidate("a") // the response in progress has the old one
 		close(source.hold)
 		wg.Wait()
+
 		cred, err := cache.Credential(t.Context(), "a")
 		require.NoError(t, err)
 		require.Equal(t, "new", cred.Password.Reveal())
-		require.Equal(t, 2, source.n, "of those who waited, one asked again")
+		require.Equal(t, 2, source.n, "only one of the waiting callers repeats the lookup")
 	})
 }
