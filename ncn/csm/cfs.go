@@ -136,6 +136,7 @@ func (v componentV3) toComponent(xname string) (Component, error) {
 	case v.Errors != nil && *v.Errors < 0:
 		return fail("with %d errors", *v.Errors)
 	}
+
 	comp := Component{Status: ComponentStatus(*v.Status), Enabled: *v.Enabled}
 	switch comp.Status {
 	case Unconfigured, Configuring, FailedConfig, FullyConfigured:
@@ -143,6 +144,7 @@ func (v componentV3) toComponent(xname string) (Component, error) {
 		return fail("with the unknown status %.64q: set the component's desired configuration again, or update "+
 			"this program", *v.Status)
 	}
+
 	if v.Desired != nil {
 		comp.Desired = *v.Desired
 	}

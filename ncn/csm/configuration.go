@@ -309,10 +309,11 @@ func (p *plugin) setDesiredConfiguration(t ncn.Task) []lifecycle.Step {
 func (p *plugin) waitUntilConfigured(t ncn.Task) []lifecycle.Step {
 	site := t.Host.Site()
 	w := wait{
-		"the configuration of " + t.Node.XName + " after its boot",
-		adviceForCFS(t.Node),
-		configurationTimeout(site),
+		what:    "the configuration of " + t.Node.XName + " after its boot",
+		advice:  adviceForCFS(t.Node),
+		timeout: configurationTimeout(site),
 	}
+
 	return w.step(site,
 		lifecycle.Step{
 			Summary: "wait until " + t.Node.Name + " is configured",
@@ -323,6 +324,7 @@ func (p *plugin) waitUntilConfigured(t ncn.Task) []lifecycle.Step {
 			if err != nil {
 				return false, "", err
 			}
+
 			switch {
 			case c.Desired == "":
 				return true, "", nil

@@ -119,6 +119,7 @@ func installDocs(t ncn.Task, f docsFacts) []lifecycle.Step {
 	if f.Named == nil {
 		return nil
 	}
+
 	i := rpmInstaller{machine: m, rpm: *f.Named, path: t.Spec.Docs}
 	return []lifecycle.Step{{
 		Effect: lifecycle.Idempotent, Timeout: docsTimeout, Summary: "install " + i.rpm.NEVRA + " on " + m.Name,

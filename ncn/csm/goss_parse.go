@@ -94,6 +94,7 @@ func (r gossResult) toTest(clean func(string) string) ncn.Test {
 			parts = append(parts, part)
 		}
 	}
+
 	t := ncn.Test{
 		Title:    printable.SanitizeLine(clean(r.Title), maxTitle),
 		Resource: printable.SanitizeLine(strings.Join(parts, ": "), maxResource),
@@ -102,6 +103,7 @@ func (r gossResult) toTest(clean func(string) string) ncn.Test {
 	if t.Title == "" {
 		t.Title = t.Resource
 	}
+
 	broken := len(r.Err) > 0 && string(r.Err) != "null"
 	t.Skipped = r.Skipped || r.Result == 2
 	t.Passed = *r.Successful && r.Result == 0 && !t.Skipped && !broken

@@ -130,6 +130,7 @@ func excuseTestsBy(ctx context.Context, t ncn.Task, suite string, tests []ncn.Te
 		if !test.Failed() {
 			continue
 		}
+
 		subject := subjectOf(suite, test)
 		if isWaived(t, subject.waiver) {
 			tests[i].Skipped, tests[i].Message = true, "waived by "+subject.waiver+": "+test.Message
@@ -138,12 +139,14 @@ func excuseTestsBy(ctx context.Context, t ncn.Task, suite string, tests []ncn.Te
 		if subject.failsFor == 0 && subject.pods == "" {
 			continue
 		}
+
 		if out == nil {
 			out = readOutOfServiceNodes(ctx, m, read)
 		}
 		if len(out) == 0 {
 			continue
 		}
+
 		causes := out.names(func(n outOfServiceNode) bool { return n.state&subject.failsFor != 0 })
 		if subject.pods != "" {
 			causes = out.explainPods(ctx, m.site.Kube, subject)
@@ -216,9 +219,14 @@ func readOutOfServiceNodes(ctx context.Context, m machine, read nodeReader) outO
 	if m.site.Kube == nil {
 		return nil
 	}
-	if self, err := m.site.Kube.Node(ctx, m.Name); err != nil || stateOfNode(self) != 0 {
+	self, err := m.site.Kube.Node(ctx, m.Name)
+	if err != nil {
 		return nil
 	}
+	if stateOfNode(self) != 0 {
+		return nil
+	}
+
 	inventory, err := m.site.Inventory.Nodes(ctx)
 	if err != nil {
 		return nil
@@ -255,6 +263,7 @@ func (out outOfServiceNodes) explainPods(ctx context.Context, api kube.API, subj
 	if err != nil {
 		return nil
 	}
+
 	workers := out.names(func(n outOfServiceNode) bool { return n.isWorker })
 	hasReadyPod := map[string]bool{} // by pod owner
 	for _, pod := range list.Pods {
@@ -265,6 +274,7 @@ func (out outOfServiceNodes) explainPods(ctx context.Context, api kube.API, subj
 		if !strings.Contains(pod.Name, subject.pods) || pod.Phase == kube.Succeeded || owner.Kind == "Job" {
 			continue
 		}
+
 		isReady, _ := pod.Ready()
 		isReady = isReady && pod.Deleting.IsZero()
 		service := pod.Namespace + "/" + owner.Name
@@ -279,6 +289,7 @@ func (out outOfServiceNodes) explainPods(ctx context.Context, api kube.API, subj
 			return nil
 		}
 	}
+
 	if slices.Contains(slices.Collect(maps.Values(hasReadyPod)), false) {
 		return nil
 	}

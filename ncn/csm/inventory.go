@@ -125,8 +125,9 @@ var (
 )
 
 func (i *slsInventory) buildSnapshot(found []slsHardware) (*inventorySnapshot, error) {
-	k := &inventorySnapshot{byAlias: map[string]int{}, otherSubRoles: map[string]string{}}
+	snapshot := &inventorySnapshot{byAlias: map[string]int{}, otherSubRoles: map[string]string{}}
 	slices.SortFunc(found, func(a, b slsHardware) int { return strings.Compare(a.firstAlias(), b.firstAlias()) })
+
 	for _, h := range found {
 		// The query already filters by role, but safety depends on it, so check again.
 		if h.ExtraProperties.Role != "Management" {
@@ -134,28 +135,30 @@ func (i *slsInventory) buildSnapshot(found []slsHardware) (*inventorySnapshot, e
 		}
 		if _, ours := rolesBySubRole[h.ExtraProperties.SubRole]; !ours {
 			for _, alias := range h.ExtraProperties.Aliases {
-				k.otherSubRoles[alias] = h.ExtraProperties.SubRole
+				snapshot.otherSubRoles[alias] = h.ExtraProperties.SubRole
 			}
 			continue
 		}
+
 		node, err := i.nodeFromHardware(h)
 		if err != nil {
 			return nil, err
 		}
-		k.nodes = append(k.nodes, node)
+		snapshot.nodes = append(snapshot.nodes, node)
 		for _, alias := range h.ExtraProperties.Aliases {
-			if other, taken := k.byAlias[alias]; taken && other != len(k.nodes)-1 {
+			if other, taken := snapshot.byAlias[alias]; taken && other != len(snapshot.nodes)-1 {
 				return nil, lifecycle.Conflict.Errorf("SLS gives the alias %q to %s and to %s: correct one of them",
-					alias, k.nodes[other].XName, h.Xname)
+					alias, snapshot.nodes[other].XName, h.Xname)
 			}
-			k.byAlias[alias] = len(k.nodes) - 1
+			snapshot.byAlias[alias] = len(snapshot.nodes) - 1
 		}
 	}
-	if len(k.nodes) == 0 {
+
+	if len(snapshot.nodes) == 0 {
 		return nil, lifecycle.NotFound.Errorf(
 			"SLS lists no management node: check that SLS is loaded, and that the gateway belongs to the right site")
 	}
-	return k, nil
+	return snapshot, nil
 }
 
 func (h slsHardware) firstAlias() string {
@@ -169,6 +172,7 @@ func (i *slsInventory) nodeFromHardware(h slsHardware) (lifecycle.Node, error) {
 	fail := func(format string, args ...any) (lifecycle.Node, error) {
 		return lifecycle.Node{}, lifecycle.Invalid.Errorf("SLS entry %q: "+format, append([]any{h.Xname}, args...)...)
 	}
+
 	match := nodeXNamePattern.FindStringSubmatch(h.Xname)
 	switch {
 	case match == nil:
@@ -186,6 +190,7 @@ func (i *slsInventory) nodeFromHardware(h slsHardware) (lifecycle.Node, error) {
 			return fail("a node cannot be called %q, which is a path of the REST service: rename it", alias)
 		}
 	}
+
 	n := lifecycle.Node{
 		Name: h.firstAlias(), Role: rolesBySubRole[h.ExtraProperties.SubRole], XName: h.Xname,
 		BMC: h.firstAlias() + "-mgmt",

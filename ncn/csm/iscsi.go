@@ -445,6 +445,7 @@ func sendToClients(
 			hosts = append(hosts, name)
 		}
 	}
+
 	masters, err := worker.listRole(ctx, lifecycle.Master)
 	hasWorked := false
 	for _, master := range masters {
@@ -456,6 +457,7 @@ func sendToClients(
 			break
 		}
 	}
+
 	if hasWorked {
 		return replies, ctx.Err()
 	}
@@ -473,6 +475,7 @@ func (m machine) relay(
 		if err != nil {
 			return err
 		}
+
 		for line := range strings.Lines(output) {
 			name, text, _ := strings.Cut(strings.TrimSpace(line), ": ")
 			reply, isClient := replies[name]

@@ -23,17 +23,11 @@ func layoutOf(node lifecycle.Node) ncn.Layout {
 		SystemMounts: []string{"/", "/run/initramfs", "/metal/recovery"},
 		VolumeGroups: []string{"metal*"},
 		Labels: []string{
-			"BOOTRAID",
-			"SQFSRAID",
-			"ROOTRAID",
-			"CRAYS3CACHE",
-			"CONRUN",
-			"CONLIB",
-			"K8SLET",
-			"CRAYSDU",
+			"BOOTRAID", "SQFSRAID", "ROOTRAID", "CRAYS3CACHE", "CONRUN", "CONLIB", "K8SLET", "CRAYSDU",
 		},
 		Arrays: []string{"BOOT", "SQFS", "ROOT", "AUX"},
 	}}
+
 	switch node.Role {
 	case lifecycle.Master:
 		l.Paths = []string{
@@ -52,6 +46,7 @@ func layoutOf(node lifecycle.Node) ncn.Layout {
 		l.Disks.MediumMounts = []string{"/mnt/rootfs", "/mnt/sqfs", "/mnt/livecd", "/mnt/pitdata"}
 		l.Disks.VolumeGroups = append(l.Disks.VolumeGroups, "etcdvg0")
 		l.Disks.Crypt = "ETCDLVM"
+
 	case lifecycle.Worker:
 		l.Paths = []string{"root/.ssh"}
 		l.RequiredPaths = l.Paths
@@ -61,6 +56,7 @@ func layoutOf(node lifecycle.Node) ncn.Layout {
 			"/var/lib/kubelet", "/run/containerd", "/var/lib/containerd", "/run/lib-containerd", "/var/lib/sdu",
 		}
 		l.Disks.Services = []string{"kubelet.service", "containerd.service"}
+
 	case lifecycle.Storage:
 		l.Paths = []string{"etc/ceph", "var/lib/ceph"}
 		l.RequiredPaths = l.Paths
@@ -70,6 +66,7 @@ func layoutOf(node lifecycle.Node) ncn.Layout {
 		l.Ceph.Services = []string{"registry.container.service", "cray-sdu-rda.service"}
 		l.Ceph.Registry = "registry.local"
 	}
+
 	if node.Name == m001 && node.Role == lifecycle.Master {
 		l.RequiredPaths = []string{"etc/sysconfig/network/ifcfg-lan0"}
 		l.Paths = append(l.Paths, l.RequiredPaths...)

@@ -75,6 +75,7 @@ func (l *hsmLocks) queryHSMLock(ctx context.Context, bmc power.BMC) (power.Lock,
 		return power.Lock{}, lifecycle.Invalid.Errorf("%.64q is not the xname of a BMC, which HSM requires for "+
 			"locks: set power.BMC.Name to one such as x3000c0s7b0", bmc.Name)
 	}
+
 	ids := []string{bmc.Name}
 	for i := range maxNodesPerBMC {
 		ids = append(ids, fmt.Sprintf("%sn%d", bmc.Name, i))
@@ -87,6 +88,7 @@ func (l *hsmLocks) queryHSMLock(ctx context.Context, bmc power.BMC) (power.Lock,
 	if err != nil && !isNoComponentError(err) {
 		return power.Lock{}, err
 	}
+
 	knowsNone := len(response.Components) == 0 && len(response.NotFound) > 0
 	if isNoComponentError(err) || knowsNone {
 		return power.Lock{}, lifecycle.NotFound.Errorf("HSM knows neither %s nor any of its nodes, so the lock is "+
@@ -137,6 +139,7 @@ func (s lockStatus) checkCoversComponents(ids []string) error {
 		seen[id] = true
 		return nil
 	}
+
 	for _, c := range s.Components {
 		if err := markSeen(c.ID); err != nil {
 			return err
@@ -150,6 +153,7 @@ func (s lockStatus) checkCoversComponents(ids []string) error {
 			return err
 		}
 	}
+
 	for _, id := range ids {
 		if !seen[id] {
 			return fail("leaves out %s", id)

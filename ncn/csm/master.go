@@ -185,12 +185,10 @@ func restartAPIServer(t ncn.Task) []lifecycle.Step {
 			if err := m.runScript(ctx, "csm.api-restart"); err != nil {
 				return err
 			}
-			return m.waitFor(
-				ctx,
-				secrets,
-				"its API server cannot read secrets: run the restore operation for /"+encryptionDir+
-					" or copy it from another master, then run the operation post-rebuild-kube",
-			)
+
+			advice := "its API server cannot read secrets: run the restore operation for /" + encryptionDir +
+				" or copy it from another master, then run the operation post-rebuild-kube"
+			return m.waitFor(ctx, secrets, advice)
 		},
 	}}
 }

@@ -117,21 +117,28 @@ func (b networkBoot) probeImageURLs(ctx context.Context, urls []string) ([]strin
 	responded := 0
 	for from := range b.yieldProbers {
 		response, err := b.node.peer(from).query(ctx, scripts.Command("csm.http-status", withCount(urls)...))
-		statuses := strings.Fields(response)
-		if err != nil || len(statuses) != len(urls) {
-			cause = cmp.Or(cause, err, fmt.Errorf("%s returned %q", from.Name, statuses))
+		if err != nil {
+			cause = cmp.Or(cause, err)
 			continue
 		}
+		statuses := strings.Fields(response)
+		if len(statuses) != len(urls) {
+			cause = cmp.Or(cause, fmt.Errorf("%s returned %q", from.Name, statuses))
+			continue
+		}
+
 		i := slices.IndexFunc(statuses, func(s string) bool { return s == "000" || s >= "500" })
 		if i < 0 {
 			return statuses, nil
 		}
 		url, _, _ := strings.Cut(urls[i], "?")
 		cause = fmt.Errorf("HTTP status %s for %s", statuses[i], url)
-		if responded++; responded == 3 {
+		responded++
+		if responded == 3 {
 			break
 		}
 	}
+
 	// No other node is reachable, so this one has to boot first.
 	if responded == 0 && b.isDown {
 		return nil, ctx.Err()
@@ -275,6 +282,7 @@ func (b networkBoot) checkFirstBootFileSources(ctx context.Context) error {
 	if !b.installs || b.node.Role == lifecycle.Storage {
 		return nil
 	}
+
 	first, err := b.readFirstMaster(ctx)
 	if err != nil {
 		return err
@@ -283,6 +291,7 @@ func (b networkBoot) checkFirstBootFileSources(ctx context.Context) error {
 	if strings.HasPrefix(b.entry.Kernel, "s3://boot-images/") { // later images also wait for this master
 		sources["ncn-m002"] = adminConf
 	}
+
 	for i := range b.nodes {
 		if b.nodes[i].Role == lifecycle.Worker && b.nodes[i].Name != first {
 			continue
@@ -292,6 +301,7 @@ func (b networkBoot) checkFirstBootFileSources(ctx context.Context) error {
 		if !needed || n.Name == b.node.Name {
 			continue
 		}
+
 		ok, err := b.node.peer(n).has(ctx, file)
 		reason := "is erased or does not have " + file
 		if err != nil {
@@ -315,6 +325,7 @@ func (b networkBoot) checkBootServicePodsReady(ctx context.Context) error {
 	if b.isPlanning || b.node.site.Kube == nil {
 		return nil
 	}
+
 	type selector struct{ namespace, label, values string }
 	names := "cray-dhcp-kea,cray-tftp"
 	selectors := []selector{{"services", "app.kubernetes.io/instance", "cms-ipxe"}}
@@ -322,14 +333,14 @@ func (b networkBoot) checkBootServicePodsReady(ctx context.Context) error {
 		names += ",cray-sls,cray-cfs-api-db,postgres-operator"
 		selectors = append(selectors, selector{"nexus", "app", "nexus"})
 	}
+
 	for _, s := range append(selectors, selector{"services", "app.kubernetes.io/name", names}) {
-		list, err := b.node.site.Kube.Pods(
-			ctx,
-			kube.PodQuery{Namespace: s.namespace, Labels: s.label + " in (" + s.values + ")"},
-		)
+		query := kube.PodQuery{Namespace: s.namespace, Labels: s.label + " in (" + s.values + ")"}
+		list, err := b.node.site.Kube.Pods(ctx, query)
 		if err != nil {
 			return err
 		}
+
 		isAvailable := map[string]bool{}
 		for _, p := range list.Pods {
 			if ready, _ := p.Ready(); !p.IsFinished() {

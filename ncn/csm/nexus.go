@@ -271,6 +271,7 @@ func pullOnAllNodes(ctx context.Context, w nexusPull, nodes []lifecycle.Node, im
 		next <- i
 	}
 	close(next)
+
 	for range min(maxConcurrentPulls, len(nodes)) {
 		pulling.Go(func() {
 			for i := range next {
@@ -282,6 +283,7 @@ func pullOnAllNodes(ctx context.Context, w nexusPull, nodes []lifecycle.Node, im
 		pulling.Wait()
 		close(progress)
 	}()
+
 	for what := range progress {
 		w.notifyProgress(ctx, what)
 	}
@@ -335,6 +337,7 @@ func listOtherSchedulableWorkers(ctx context.Context, w nexusPull, nodes []kube.
 		}
 		workers = append(workers, n)
 	}
+
 	if len(workers) == 0 {
 		isOnly, err := isOnlyWorker(ctx, w)
 		if err != nil {
@@ -347,6 +350,7 @@ func listOtherSchedulableWorkers(ctx context.Context, w nexusPull, nodes []kube.
 			"no other worker can take Nexus while %s is down (%s); return one to service first", w.Name,
 			cmp.Or(joinReasons(unschedulable), "none is in Kubernetes"))
 	}
+
 	if len(unschedulable) > 0 {
 		w.notifyProgress(ctx, "skipping unschedulable workers: "+joinReasons(unschedulable))
 	}

@@ -169,6 +169,7 @@ func (p *plugin) describeReleases(ctx context.Context, m machine, nodes []lifecy
 				"drain it, power it off, and reboot it", n.Name)
 		}
 		images[i] = image.String()
+
 		switch release, err := p.releaseOf(ctx, image); {
 		case err != nil:
 			return nil, err
@@ -178,12 +179,14 @@ func (p *plugin) describeReleases(ctx context.Context, m machine, nodes []lifecy
 			kinds[i] = fmt.Sprintf("CSM 1.%d", release)
 		}
 	}
+
 	switch {
 	case !slices.Contains(kinds, ""):
 		return kinds, nil
 	case m.Role == lifecycle.Storage:
 		return images, nil
 	}
+
 	for i, n := range nodes {
 		node, err := m.site.Kube.Node(ctx, n.Name)
 		if err != nil {

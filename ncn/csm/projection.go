@@ -79,6 +79,7 @@ func (p *plugin) restoreProjection(t ncn.Task) []lifecycle.Step {
 	if !followsInstallation(t) || !noteOf(t).Projects {
 		return nil
 	}
+
 	site, node := t.Host.Site(), t.Node.Name
 	hasRequested := false
 	w := wait{"the projector on " + node, "see cray cps deployment list --nodes " + node, servicesTimeout(site)}
@@ -99,6 +100,7 @@ func (p *plugin) restoreProjection(t ncn.Task) []lifecycle.Step {
 					list, err = p.listProjectors(ctx, node)
 				}
 			}
+
 			if errors.Is(err, lifecycle.NotFound) { // as may happen right after a boot
 				return false, "the service does not know " + node + " yet", nil
 			}

@@ -246,6 +246,7 @@ func (p *plugin) checkSpec(spec ncn.Spec) error {
 			return err
 		}
 	}
+
 	for _, name := range []string{spec.Configuration, spec.StorageConfiguration} {
 		switch {
 		case name == "":
@@ -255,6 +256,7 @@ func (p *plugin) checkSpec(spec ncn.Spec) error {
 			return lifecycle.Invalid.Errorf("the site has no CFS; omit the configuration")
 		}
 	}
+
 	var global bss.Entry
 	for _, key := range slices.Sorted(maps.Keys(spec.GlobalData)) {
 		if err := bss.SetMetaData(&global, key, spec.GlobalData[key]); err != nil {

@@ -76,6 +76,7 @@ func (t *keycloakTokens) requestToken(ctx context.Context) (none lifecycle.Secre
 	if err != nil {
 		return none, end, err
 	}
+
 	var response struct {
 		AccessToken string `json:"access_token"`
 		ExpiresIn   int64  `json:"expires_in"` // seconds
@@ -95,6 +96,7 @@ func (t *keycloakTokens) requestToken(ctx context.Context) (none lifecycle.Secre
 	if err != nil {
 		return none, end, err
 	}
+
 	if response.AccessToken == "" {
 		return none, end, lifecycle.Unavailable.Errorf("Keycloak responded without a token: check its log")
 	}

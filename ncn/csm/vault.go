@@ -168,6 +168,7 @@ func (l *vaultLogin) logInWithJWT(ctx context.Context) (none lifecycle.Secret, e
 	if err != nil {
 		return none, end, err
 	}
+
 	var response struct {
 		Auth struct {
 			Token string      `json:"client_token"`
@@ -192,6 +193,7 @@ func (l *vaultLogin) logInWithJWT(ctx context.Context) (none lifecycle.Secret, e
 	if err != nil {
 		return none, end, redactResponseDetail(err, "Vault")
 	}
+
 	if response.Auth.Token == "" {
 		return none, end, lifecycle.Unavailable.Errorf("Vault responded to a login without a token: check its log")
 	}
