@@ -40,6 +40,7 @@ func (b *buggy) Arm(_ context.Context, o ncn.InstallOrder) error {
 	old := b.status
 	b.status = ncn.InstallStatus{Next: ncn.BootSettings{Armed: true, Image: *o.Image}, Order: o.ID}
 	b.status.Fetched = old.Fetched
+
 	switch b.bug {
 	case "asks, and ignores a mirror":
 		b.status.Stage = ncn.InstallArmed
@@ -83,6 +84,7 @@ func (b *buggy) Status(_ context.Context, node lifecycle.Node) (status ncn.Insta
 	if node.Name == "n1" || b.bug == "one flag for all" {
 		status = b.status
 	}
+
 	switch b.bug {
 	case "Status hides errors":
 		return status, nil
@@ -108,7 +110,9 @@ func (r *recorder) Errorf(format string, args ...any) {
 
 // firstFailedTest returns the name of the test that finds the bug, or "".
 func firstFailedTest(t *testing.T, bug string) string {
-	b, r := &buggy{bug: bug, status: ncn.InstallStatus{Fetched: 1}}, &recorder{T: t}
+	b := &buggy{bug: bug, status: ncn.InstallStatus{Fetched: 1}}
+	r := &recorder{T: t}
+
 	installertest.Run(r, installertest.Harness{
 		Installer: b, Unreachable: &buggy{bug: bug, outage: lifecycle.Unavailable}, Other: lifecycle.Node{Name: "n2"},
 		Order: ncn.InstallOrder{Node: lifecycle.Node{Name: "n1"}, Image: &ncn.ImageRef{Path: "el", Version: "9"}},
@@ -124,13 +128,14 @@ func firstFailedTest(t *testing.T, bug string) string {
 			return nil
 		},
 	})
-	require.Equal(t, bug == "Disarm does nothing", b.status.Next.Armed)
+
+	require.Equal(t, bug == "Disarm does nothing", b.status.Next.Armed, "the suite must disarm the node")
 	name, _, _ := strings.Cut(strings.Join(r.complaints, ""), ":")
 	return name
 }
 
 func TestSuiteCatchesBrokenInstallers(t *testing.T) {
-	for test, bugs := range map[string][]string{
+	tests := map[string][]string{
 		"":      {"none"},
 		"reads": {"Check arms", "Disarm works once"},
 		"arm": {
@@ -143,7 +148,9 @@ func TestSuiteCatchesBrokenInstallers(t *testing.T) {
 		"boot":        {"misses boots", "Fetched begins at 0", "gives no reason", "Disarm clears a failure"},
 		"mirror":      {"asks, and ignores a mirror"},
 		"next-order":  {"Arm keeps a failure", "a failure without an order never ends"},
-	} {
+	}
+
+	for test, bugs := range tests {
 		for _, bug := range bugs {
 			t.Run(bug, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) { require.Equal(t, test, firstFailedTest(t, bug)) })
