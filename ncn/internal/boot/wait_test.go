@@ -31,8 +31,10 @@ func TestBootWaitNeedsOnlyARunner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		runner := &cannedRunner{[]string{"boot old\ncloud-init finished", "", "boot new\ncloud-init running"}}
 		b := &Restart{Machine: machine.Machine{Exec: runner, BootID: "old"}, Timeout: time.Hour}
+
 		require.Len(t, b.WaitForBootSteps(), 1)
 		require.Empty(t, b.FinalStoreHostKeySteps())
+
 		require.NoError(t, b.WaitForBootSteps()[0].Do(t.Context()))
 		require.Empty(t, runner.responses)
 	})
