@@ -41,17 +41,16 @@ func CheckHostKeySource(
 	refuse := func(problem, advice string) error {
 		return lifecycle.Precondition.Errorf(
 			"%s, so the key of a new installation would be rejected; %s, or use the host key source %s",
-			problem,
-			advice,
-			HostKeyFirstBoot,
-		)
+			problem, advice, HostKeyFirstBoot)
 	}
+
 	if source == HostKeyCA && !id.Certified {
 		return refuse("the node has shown no host certificate of a trusted CA", "have its key signed at the first boot")
 	}
 	if source != HostKeyAnnounced {
 		return nil
 	}
+
 	keys, err := installer.AnnouncedKeys(ctx)
 	if err != nil {
 		return err

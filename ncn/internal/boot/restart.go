@@ -412,6 +412,7 @@ func (r *Restart) PowerOnIfLeftOffStep(keepsSystem step.Check) lifecycle.Step {
 			if err != nil {
 				return err
 			}
+
 			return r.BMC.turnOn(ctx)
 		},
 	}

@@ -85,6 +85,7 @@ func (r *Restart) WaitForBootSteps() []lifecycle.Step {
 	if r.Order == "" { // no earlier step has waited for the installation to finish
 		timeout += r.InstallTimeout
 	}
+
 	boot := lifecycle.Step{
 		ID: stepid.Boot, Effect: lifecycle.Read, Timeout: timeout,
 		Summary: "wait until " + node + " has booted",
@@ -100,6 +101,7 @@ func (r *Restart) WaitForBootSteps() []lifecycle.Step {
 	if r.HostKey == nil {
 		return []lifecycle.Step{boot}
 	}
+
 	if r.InstallTimeout == 0 { // a system without CSM need not have cloud-init
 		boot.Summary += " and cloud-init has finished"
 	}
@@ -117,6 +119,7 @@ func (r *Restart) FinalStoreHostKeySteps() []lifecycle.Step {
 	if r.HostKey == nil {
 		return nil
 	}
+
 	timeout := 2*r.Timeout + r.InstallTimeout // for the boot script, and for the boot
 	return []lifecycle.Step{{
 		ID: "final-host-key", Effect: lifecycle.Idempotent, Timeout: timeout,
@@ -131,6 +134,7 @@ func (r *Restart) FinalStoreHostKeySteps() []lifecycle.Step {
 				stepid.HostKey) {
 				return r.waitForNewBoot(ctx, timeout, r.storeHostKey)
 			}
+
 			// The run has already waited and reports the failure itself. Still try to store the
 			// key, because a repair needs it even if cloud-init never finishes.
 			id, why, err := r.inspectNewBoot(ctx)
@@ -233,6 +237,7 @@ func (r *Restart) checkBootedPlannedSystem(ctx context.Context, id machine.Ident
 		return lifecycle.Precondition.Errorf("the node booted a different system from the one that this run " +
 			"installed; check its boot order, and whether a kept disk has a system")
 	}
+
 	if r.MustErase && !id.Booted.Installs {
 		return lifecycle.Precondition.Errorf(
 			"the node was not reinstalled, because its boot parameters did not request an installation; " +
