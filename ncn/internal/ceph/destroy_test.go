@@ -11,106 +11,157 @@ import (
 
 func TestOnlyPlannedOSDsAreDrained(t *testing.T) {
 	const out = "ceph-osd out 0"
-	busy := output("ceph-empty", "Error EBUSY")
+	busy := scriptPrints("ceph-empty", "Error EBUSY")
 	lost := all(reducesRedundancy, osdIs(0, "down"))
-	runRows(t, askStep(OSDDestroyer.DrainStep), nil, []row{
-		{"healthy", nil, passes, out},
-		{"no OSDs", all(erasedDisk, busy, func(w *world) { w.Host.Destroyed.All = nil }), passes, ""},
-		{"a new OSD", output("osds", "lv ceph.cluster_fsid=ours,ceph.osd_id=7"), refused, ""},
-		{"another disk", func(w *world) { w.devices[2].Serial = "new" }, refused, ""},
-		{"another boot", reports("boot later"), refused, ""},
-		{"a dead node", all(unreachableAtPlanning, unreachable), passes, out},
-		{"a dead node responds", all(unreachableAtPlanning, skipFaults), refused, ""},
-		{"another owner has the run", func(w *world) { w.run.LeaseErr = lifecycle.Conflict }, lifecycle.Conflict, ""},
-		{"the data never move", busy, lifecycle.Timeout, out},
-		{"the wait is canceled", all(busy, canceled), lifecycle.Canceled, out},
-		{"a lost OSD", lost, passes, ""},
-		{"a lost OSD runs", reducesRedundancy, refused, ""},
-		{"the node of a lost OSD responds", all(lost, unreachableAtPlanning, skipFaults), refused, ""},
-	})
+
+	tests := []testCase{
+		{name: "healthy", want: passes, wantScripts: out},
+		{
+			name:  "no OSDs",
+			given: all(erasedDisk, busy, func(c *stubCluster) { c.Host.Destroyed.All = nil }),
+			want:  passes,
+		},
+		{name: "a new OSD", given: scriptPrints("osds", "lv ceph.cluster_fsid=ours,ceph.osd_id=7"), want: refused},
+		{name: "another disk", given: func(c *stubCluster) { c.devices[2].Serial = "new" }, want: refused},
+		{name: "another boot", given: nodeReports("boot later"), want: refused},
+		{name: "a dead node", given: all(unreachableAtPlanning, unreachable), want: passes, wantScripts: out},
+		{name: "a dead node responds", given: all(unreachableAtPlanning, skipFaults), want: refused},
+		{
+			name:  "another owner has the run",
+			given: func(c *stubCluster) { c.run.LeaseErr = lifecycle.Conflict },
+			want:  lifecycle.Conflict,
+		},
+		{name: "the data never move", given: busy, want: lifecycle.Timeout, wantScripts: out},
+		{name: "the wait is canceled", given: all(busy, canceled), want: lifecycle.Canceled, wantScripts: out},
+		{name: "a lost OSD", given: lost, want: passes},
+		{name: "a lost OSD runs", given: reducesRedundancy, want: refused},
+		{name: "the node of a lost OSD responds", given: all(lost, unreachableAtPlanning, skipFaults), want: refused},
+	}
+	runCases(t, runStep(OSDDestroyer.DrainStep), tests)
 }
 
 func TestOnlyEmptyOSDsAreSafeToDestroy(t *testing.T) {
-	runRows(t, OSDDestroyer.CheckSafeToDestroy, nil, []row{
-		{"empty", nil, passes, ""},
-		{"busy", output("ceph-empty", "Error EBUSY: not empty"), refused, ""},
-		{"no message", output("ceph-empty", "\n"), refused, ""},
-		{"Ceph cannot tell", output("ceph-empty", "Error EAGAIN"), lifecycle.Unavailable, ""},
-		{"a dry run", dryRun, lifecycle.NotYet, ""},
-	})
+	tests := []testCase{
+		{name: "empty", want: passes},
+		{name: "busy", given: scriptPrints("ceph-empty", "Error EBUSY: not empty"), want: refused},
+		{name: "no message", given: scriptPrints("ceph-empty", "\n"), want: refused},
+		{name: "Ceph cannot tell", given: scriptPrints("ceph-empty", "Error EAGAIN"), want: lifecycle.Unavailable},
+		{name: "a dry run", given: dryRun, want: lifecycle.NotYet},
+	}
+	runCases(t, OSDDestroyer.CheckSafeToDestroy, tests)
 }
 
 func TestLostOSDsAreGivenUpOnlyIfTheDataSurvive(t *testing.T) {
 	const clean = `{"state":"active+clean","acting":[1,2,3]}`
-	rows := []row{
-		{"two copies", nil, passes, ""},
-		{"the OSD is destroyed", osdIs(0, "destroyed"), passes, ""},
-		{"the OSD runs", osdIs(0, "up"), refused, ""},
-		{"the OSD has no known state", osdIs(0, ""), refused, ""},
-		{"a new OSD", all(osdOn(0), osdIs(4, "down")), refused, ""},
-		{"an object is unfound", func(w *world) { w.unfound = 1 }, refused, ""},
-		{"a group is not active", group("undersized+degraded", 1, 2), refused, ""},
-		{"a group is backfilled", group("active+remapped+backfilling", 1, 2), passes, ""},
-		{"a group relies on the OSD", group("active+clean", 0, 1, 2), refused, ""},
-		{"a group relies on another dead OSD", all(group("active", 1, 2, 3), osdIs(3, "down")), refused, ""},
-		{"a group is missing a shard", group("active+degraded", missingShard, 1, 2), passes, ""},
-		{"one copy is left", group("active+degraded", 1), refused, ""},
-		{"both copies are on one host", all(osdOn(1), group("active+degraded", 1, 4)), refused, ""},
-		{"a pool wants only one copy", group("active+clean", 1), passes, ""},
-		{"no copy", group("active+clean"), refused, ""},
-		{"an unreadable list", output("ceph-groups", "[] {}"), refused, ""},
-		{"the manager is not ready", output("ceph-groups", groupsReport(false, clean, "0")), lifecycle.Unavailable, ""},
-		{"no groups", output("ceph-groups", groupsReport(true, "", "0")), lifecycle.Unavailable, ""},
-		{"no sums", output("ceph-groups", groupsReport(true, clean, "null")), lifecycle.Unavailable, ""},
+	tests := []testCase{
+		{name: "two copies", want: passes},
+		{name: "the OSD is destroyed", given: osdIs(0, "destroyed"), want: passes},
+		{name: "the OSD runs", given: osdIs(0, "up"), want: refused},
+		{name: "the OSD has no known state", given: osdIs(0, ""), want: refused},
+		{name: "a new OSD", given: all(extraOSDOn(0), osdIs(4, "down")), want: refused},
+		{name: "an object is unfound", given: func(c *stubCluster) { c.unfound = 1 }, want: refused},
+		{name: "a group is not active", given: pgState("undersized+degraded", 1, 2), want: refused},
+		{name: "a group is backfilled", given: pgState("active+remapped+backfilling", 1, 2), want: passes},
+		{name: "a group relies on the OSD", given: pgState("active+clean", 0, 1, 2), want: refused},
+		{
+			name:  "a group relies on another dead OSD",
+			given: all(pgState("active", 1, 2, 3), osdIs(3, "down")),
+			want:  refused,
+		},
+		{name: "a group is missing a shard", given: pgState("active+degraded", missingShard, 1, 2), want: passes},
+		{name: "one copy is left", given: pgState("active+degraded", 1), want: refused},
+		{
+			name:  "both copies are on one host",
+			given: all(extraOSDOn(1), pgState("active+degraded", 1, 4)),
+			want:  refused,
+		},
+		{name: "a pool wants only one copy", given: pgState("active+clean", 1), want: passes},
+		{name: "no copy", given: pgState("active+clean"), want: refused},
+		{name: "an unreadable list", given: scriptPrints("ceph-groups", "[] {}"), want: refused},
+		{
+			name:  "the manager is not ready",
+			given: scriptPrints("ceph-groups", groupsReport(managerNotReady, clean, "0")),
+			want:  lifecycle.Unavailable,
+		},
+		{
+			name:  "no groups",
+			given: scriptPrints("ceph-groups", groupsReport(managerReady, "", "0")),
+			want:  lifecycle.Unavailable,
+		},
+		{
+			name:  "no sums",
+			given: scriptPrints("ceph-groups", groupsReport(managerReady, clean, "null")),
+			want:  lifecycle.Unavailable,
+		},
 	}
 	for _, state := range []string{"recovering", "recovery_wait", "stale", "inconsistent", "incomplete", "peering"} {
-		rows = append(rows, row{"a group is " + state, group("active+"+state, 1, 2), refused, ""})
+		given := pgState("active+"+state, 1, 2)
+		tests = append(tests, testCase{name: "a group is " + state, given: given, want: refused})
 	}
-	runRows(t, OSDDestroyer.CheckSafeToDestroy, all(reducesRedundancy, osdIs(0, "down")), rows)
+
+	runCases(t, OSDDestroyer.CheckSafeToDestroy, tests, reducesRedundancy, osdIs(0, "down"))
 }
 
 func TestNodeMustBeTurnedOffByTheRun(t *testing.T) {
-	for name, tt := range map[string]struct {
+	tests := map[string]struct {
 		isOff, hasBegun, isDone bool
 		want                    lifecycle.Kind
 	}{
 		"on":             {},
 		"turned off":     {isOff: true, hasBegun: true, isDone: true},
 		"off beforehand": {isOff: true, want: refused},
-	} {
-		w := newWorld(t, func(w *world) { w.run.Begun = tt.hasBegun })
-		w.IsOff = func(context.Context) (bool, error) { return tt.isOff, nil }
-		isDone, err := w.WasTurnedOffByRun(w.run.Context(t.Context()))
-		require.Equal(t, tt.want, lifecycle.KindOf(err), name)
-		require.Equal(t, tt.isDone, isDone, name)
+	}
+
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			c := newStubCluster(t, func(c *stubCluster) { c.run.Begun = tt.hasBegun })
+			c.IsOff = func(context.Context) (bool, error) { return tt.isOff, nil }
+
+			isDone, err := c.WasTurnedOffByRun(c.run.Context(t.Context()))
+
+			require.Equal(t, tt.want, lifecycle.KindOf(err))
+			require.Equal(t, tt.isDone, isDone)
+		})
 	}
 }
 
 func TestOnlyErasedOSDsArePurged(t *testing.T) {
 	const purge = "ceph-osd purge 0"
-	runRows(t, askStep(OSDDestroyer.PurgeStep), nil, []row{
-		{"erased", output("osds", "root"), passes, purge},
-		{"replaced", output("osds", "lv ceph.cluster_fsid=ours,ceph.osd_id=7"), passes, purge},
-		{"not erased", nil, refused, ""},
-		{"another machine", all(erasedDisk, reports("uuid other")), refused, ""},
-		{"a dry run", dryRun, lifecycle.NotYet, ""},
-	})
+
+	tests := []testCase{
+		{name: "erased", given: scriptPrints("osds", "root"), want: passes, wantScripts: purge},
+		{
+			name:        "replaced",
+			given:       scriptPrints("osds", "lv ceph.cluster_fsid=ours,ceph.osd_id=7"),
+			want:        passes,
+			wantScripts: purge,
+		},
+		{name: "not erased", want: refused},
+		{name: "another machine", given: all(erasedDisk, nodeReports("uuid other")), want: refused},
+		{name: "a dry run", given: dryRun, want: lifecycle.NotYet},
+	}
+	runCases(t, runStep(OSDDestroyer.PurgeStep), tests)
 }
 
 func TestFilesOfNewOSDsAreKept(t *testing.T) {
-	runRows(t, askStep(OSDDestroyer.RemoveOSDFilesStep), status("OK", "osds"), []row{
-		{"no OSDs", nil, passes, "osds-remove-files ours 0"},
-		{"a new OSD", status("OK", "osds 0"), passes, ""},
-		{"another machine", reports("uuid other"), refused, ""},
-	})
+	inAllCases := cephHealth("OK", "osds")
+	tests := []testCase{
+		{name: "no OSDs", want: passes, wantScripts: "osds-remove-files ours 0"},
+		{name: "a new OSD", given: cephHealth("OK", "osds 0"), want: passes},
+		{name: "another machine", given: nodeReports("uuid other"), want: refused},
+	}
+	runCases(t, runStep(OSDDestroyer.RemoveOSDFilesStep), tests, inAllCases)
 }
 
 func TestOnlySurvivingOSDsAreMarkedIn(t *testing.T) {
-	oneWasOut := func(w *world) { w.Host.Destroyed.All = []int{0, 4} }
-	runRows(t, askStep(OSDDestroyer.MarkSurvivingOSDsInStep), oneWasOut, []row{
-		{"not drained", nil, passes, ""},
-		{"half drained", failed("osds-drain"), passes, "ceph-osd in 0"},
-		{"wiped", after("osds-drain", "wipe"), passes, ""},
-		{"perhaps booted", all(after("osds-drain"), failed("power-on")), passes, ""},
-	})
+	oneWasOut := func(c *stubCluster) { c.Host.Destroyed.All = []int{0, 4} }
+
+	inAllCases := oneWasOut
+	tests := []testCase{
+		{name: "not drained", want: passes},
+		{name: "half drained", given: stepFailed("osds-drain"), want: passes, wantScripts: "ceph-osd in 0"},
+		{name: "wiped", given: stepsDone("osds-drain", "wipe"), want: passes},
+		{name: "perhaps booted", given: all(stepsDone("osds-drain"), stepFailed("power-on")), want: passes},
+	}
+	runCases(t, runStep(OSDDestroyer.MarkSurvivingOSDsInStep), tests, inAllCases)
 }
