@@ -121,6 +121,7 @@ func (h Host) RejoinClusterSteps() []lifecycle.Step {
 				if err := h.pullImages(ctx); err != nil {
 					return err
 				}
+
 				key, err := h.Client.runOnOtherStorageNode(ctx, node, "ncn.ceph-key")
 				if err != nil {
 					return err
@@ -128,6 +129,7 @@ func (h Host) RejoinClusterSteps() []lifecycle.Step {
 				if err := h.Machine.RunScript(ctx, "ncn.authorize", strings.TrimSpace(key)); err != nil {
 					return err
 				}
+
 				if _, err = h.Client.runOnOtherStorageNode(ctx, node, "ncn.ceph-return", node); err != nil {
 					return err
 				}
@@ -136,6 +138,7 @@ func (h Host) RejoinClusterSteps() []lifecycle.Step {
 		},
 		h.clearNoOutStep(),
 	}
+
 	if h.Destroyed != nil && h.Destroyed.ReducesRedundancy {
 		steps = append(steps, h.backfillStep())
 	}

@@ -124,12 +124,14 @@ func findOSDsOnDevices(
 			err = lifecycle.Precondition.Errorf("%s %s; find its owner, or remove the disk from this node", d.Name, why)
 		}
 	}
+
 	for i := range devices {
 		identity, idErr := devices[i].StableIdentity()
 		isErased := idErr == nil && slices.ContainsFunc(disks, func(d disk.Disk) bool { return d.ID == identity.ID })
 		if !isErased {
 			continue
 		}
+
 		devices[i].Walk(func(d *disk.Device) {
 			osd, isOSD := parseOSDTags(tags[d.Name], fsid)
 			switch {
@@ -147,6 +149,7 @@ func findOSDsOnDevices(
 			}
 		})
 	}
+
 	slices.Sort(osds)
 	return slices.Compact(osds), err
 }
