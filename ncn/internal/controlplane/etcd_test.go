@@ -24,13 +24,13 @@ const (
 	refused                = lifecycle.Precondition
 )
 
-// A row is the outcome for the master m1, whose member had the ID 1 at planning.
-type row struct {
-	name    string
-	members string // see parseMembers
-	change  func(*world)
-	want    lifecycle.Kind
-	effects string
+// A testCase is the expected outcome for the master m1, whose member had the ID 1 at planning.
+type testCase struct {
+	name        string
+	members     string // see parseMembers
+	given       func(*stubCluster)
+	want        lifecycle.Kind
+	wantEffects string // changes of the membership and of the etcd service, separated by ", "
 }
 
 // parseMembers reads words of the form NAME@PEER#ID. A member without a name has not started, and a
@@ -49,8 +49,8 @@ func parseMembers(words string) (members []etcd.Member) {
 	return members
 }
 
-// world is etcd, the inventory of the masters m1 to m3, and the machine m1.
-type world struct {
+// stubCluster is etcd, the inventory of the masters m1 to m3, and the machine m1.
+type stubCluster struct {
 	etcd.Cluster
 	lifecycle.Inventory
 	etcd     controlplane.Etcd
@@ -63,75 +63,78 @@ type world struct {
 	effects  []string
 }
 
-func newWorld(members string, change func(*world)) *world {
-	w := &world{members: parseMembers(members), peers: map[string]string{"m1": "p1", "m2": "p2", "m3": "p3"}}
-	w.run.Failed = map[string]lifecycle.Kind{"etcd-leave": lifecycle.Unknown}
-	w.etcd = controlplane.Etcd{
-		Cluster: w, Inventory: w, Member: &controlplane.Member{Peer: "p1", ID: "1"},
-		Machine: machine.Machine{Node: lifecycle.Node{Name: "m1"}, Exec: w, BootID: "current"},
-		Peers:   func(context.Context, []lifecycle.Node) (map[string]string, error) { return w.peers, w.calls.Next() },
+func newStubCluster(members string, change func(*stubCluster)) *stubCluster {
+	c := &stubCluster{members: parseMembers(members), peers: map[string]string{"m1": "p1", "m2": "p2", "m3": "p3"}}
+	c.run.Failed = map[string]lifecycle.Kind{"etcd-leave": lifecycle.Unknown}
+	c.etcd = controlplane.Etcd{
+		Cluster: c, Inventory: c, Member: &controlplane.Member{Peer: "p1", ID: "1"},
+		Machine: machine.Machine{Node: lifecycle.Node{Name: "m1"}, Exec: c, BootID: "current"},
+		Peers:   func(context.Context, []lifecycle.Node) (map[string]string, error) { return c.peers, c.calls.Next() },
 	}
 	if change != nil {
-		change(w)
+		change(c)
 	}
-	return w
+	return c
 }
 
-func byNames(w *world)         { w.etcd.Peers = nil }
-func rebooted(w *world)        { w.etcd.Machine.BootID = "earlier" }
-func erased(w *world)          { w.isErased = true }
-func noPlannedMember(w *world) { w.etcd.Member.ID = "" }
+func withoutPeerAddresses(c *stubCluster) { c.etcd.Peers = nil }
+func rebooted(c *stubCluster)             { c.etcd.Machine.BootID = "earlier" }
+func erased(c *stubCluster)               { c.isErased = true }
+func noPlannedMember(c *stubCluster)      { c.etcd.Member.ID = "" }
 
-func (w *world) Nodes(context.Context) ([]lifecycle.Node, error) {
+func (c *stubCluster) Nodes(context.Context) ([]lifecycle.Node, error) {
 	return []lifecycle.Node{
 		{Name: "m1", Role: lifecycle.Master}, {Name: "m2", Role: lifecycle.Master},
 		{Name: "m3", Role: lifecycle.Master}, {Name: "w4", Role: lifecycle.Worker},
-	}, w.calls.Next()
+	}, c.calls.Next()
 }
 
-func (w *world) Members(context.Context) ([]etcd.Member, error) {
-	return slices.Clone(w.members), w.calls.Next()
+func (c *stubCluster) Members(context.Context) ([]etcd.Member, error) {
+	return slices.Clone(c.members), c.calls.Next()
 }
 
-func (w *world) Add(_ context.Context, peer string) (etcd.Member, error) {
+func (c *stubCluster) Add(_ context.Context, peer string) (etcd.Member, error) {
 	m := etcd.Member{ID: 9, Peer: peer}
-	w.members, w.effects = append(w.members, m), append(w.effects, "add "+peer)
-	return m, w.calls.Next()
+	c.members, c.effects = append(c.members, m), append(c.effects, "add "+peer)
+	return m, c.calls.Next()
 }
 
-func (w *world) Remove(_ context.Context, id uint64) error {
-	w.effects = append(w.effects, fmt.Sprint("remove ", id))
-	return w.calls.Next()
+func (c *stubCluster) Remove(_ context.Context, id uint64) error {
+	c.effects = append(c.effects, fmt.Sprint("remove ", id))
+	return c.calls.Next()
 }
 
-func (w *world) Run(_ context.Context, _ lifecycle.Node, c lifecycle.Command) (lifecycle.Result, error) {
-	if action, ok := strings.CutPrefix(c.Name, "ncn.etcd-"); ok {
-		w.effects = append(w.effects, action)
+func (c *stubCluster) Run(_ context.Context, _ lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
+	if action, ok := strings.CutPrefix(cmd.Name, "ncn.etcd-"); ok {
+		c.effects = append(c.effects, action)
 	}
-	if c.Name == "ncn.etcd-restart" {
-		w.members = parseMembers("m1@p1#9 m2 m3")
-		w.members[0].Healthy = !w.isBroken
+	if cmd.Name == "ncn.etcd-restart" {
+		c.members = parseMembers("m1@p1#9 m2 m3")
+		c.members[0].Healthy = !c.isBroken
 	}
-	return lifecycle.Result{Stdout: []byte("boot current\n")}, w.calls.Next()
+	return lifecycle.Result{Stdout: []byte("boot current\n")}, c.calls.Next()
 }
 
-func (*world) SetHostKeys(context.Context, lifecycle.Node, []string) error { return nil }
-func (*world) JumpHostBootIDs(context.Context) []string                    { return nil }
+func (*stubCluster) SetHostKeys(context.Context, lifecycle.Node, []string) error { return nil }
+func (*stubCluster) JumpHostBootIDs(context.Context) []string                    { return nil }
 
-// runRows asks in the world of each row. Each call then fails in turn, and the response must be
-// that error.
-func runRows(t *testing.T, ask func(context.Context, *world) error, rows []row) {
-	for _, r := range rows {
-		t.Run(r.name, func(t *testing.T) {
+// runCases runs the operation for each case. It then repeats the case with each call failing in
+// turn, and requires that error to be returned.
+func runCases(t *testing.T, run func(context.Context, *stubCluster) error, tests []testCase) {
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := newWorld(r.members, r.change)
-				err := ask(w.run.Context(t.Context()), w)
-				require.Equal(t, r.want, lifecycle.KindOf(err), "%v", err)
-				require.Equal(t, r.effects, strings.Join(w.effects, ", "))
-				for at := 1; at <= min(w.calls.Count, 10); at++ { // later calls are the polls of a wait
-					faulty := newWorld(r.members, r.change)
+				c := newStubCluster(tt.members, tt.given)
+
+				err := run(c.run.Context(t.Context()), c)
+
+				require.Equal(t, tt.want, lifecycle.KindOf(err), "%v", err)
+				require.Equal(t, tt.wantEffects, strings.Join(c.effects, ", "))
+
+				for at := 1; at <= min(c.calls.Count, 10); at++ { // later calls are the polls of a wait
+					faulty := newStubCluster(tt.members, tt.given)
 					faulty.calls.FailAt = at
-					require.ErrorIs(t, ask(faulty.run.Context(t.Context()), faulty), stub.Fault, "call %d", at)
+					require.ErrorIs(t, run(faulty.run.Context(t.Context()), faulty), stub.Fault, "call %d", at)
 				}
 			})
 		})
@@ -139,124 +142,156 @@ func runRows(t *testing.T, ask func(context.Context, *world) error, rows []row) 
 }
 
 func TestMemberMustBeKnownAndRemovable(t *testing.T) {
-	read := func(ctx context.Context, w *world) error {
-		_, err := w.etcd.ReadRemovableMember(ctx)
+	read := func(ctx context.Context, c *stubCluster) error {
+		_, err := c.etcd.ReadRemovableMember(ctx)
 		return err
 	}
-	runRows(t, read, []row{
-		{"healthy", "m1 m2 m3", nil, passes, ""},
-		{"healthy, known by names", "m1 m2 m3", byNames, passes, ""},
-		{"another member is sick", "m1 m2 m3!", nil, refused, ""},
-		{"the member has another address", "m1@p7#1 m2 m3", nil, lifecycle.Conflict, ""},
-		{"a master has no address", "m1 m2 m3", func(w *world) { delete(w.peers, "m3") }, refused, ""},
-		{"a member is of no master", "m1 m2 m3 w4", byNames, refused, ""},
+
+	runCases(t, read, []testCase{
+		{name: "healthy", members: "m1 m2 m3", want: passes},
+		{name: "healthy, known by names", members: "m1 m2 m3", given: withoutPeerAddresses, want: passes},
+		{name: "another member is unhealthy", members: "m1 m2 m3!", want: refused},
+		{name: "the member has another address", members: "m1@p7#1 m2 m3", want: lifecycle.Conflict},
+		{
+			name:    "a master has no address",
+			members: "m1 m2 m3",
+			given:   func(c *stubCluster) { delete(c.peers, "m3") },
+			want:    refused,
+		},
+		{name: "a member is of no master", members: "m1 m2 m3 w4", given: withoutPeerAddresses, want: refused},
 	})
 }
 
 func TestPlanRecordsOnlyAStartedMember(t *testing.T) {
-	for _, tt := range []struct {
+	tests := []struct {
 		members   string
-		change    func(*world)
+		change    func(*stubCluster)
 		want      controlplane.Member
 		isHealthy bool
 	}{
-		{"m2 m1 m3", nil, controlplane.Member{Peer: "p1", ID: "1", Tolerance: 1}, true},
-		{"m2 m1! m3", byNames, controlplane.Member{Peer: "p1", ID: "1"}, false},
-		{"m2 m1@p1,p7#1! m3", nil, controlplane.Member{Peer: "p1", ID: "1"}, false},
-		{"m2 m3", nil, controlplane.Member{Peer: "p1"}, false},
-		{"m2 m3", byNames, controlplane.Member{}, false},
-		{"m2 m3 @p1#9", nil, controlplane.Member{Peer: "p1"}, false},
-		{"m2 m3 @p1#9", byNames, controlplane.Member{Peer: "p1"}, false},
-	} {
-		e := newWorld(tt.members, tt.change).etcd
-		got, err := e.ReadRemovableMember(t.Context())
-		require.NoError(t, err, tt.members)
-		require.Equal(t, tt.want, *got, tt.members)
-		isHealthy, err := e.HasHealthyMember(t.Context())
-		require.NoError(t, err)
-		require.Equal(t, tt.isHealthy, isHealthy, tt.members)
+		{members: "m2 m1 m3", want: controlplane.Member{Peer: "p1", ID: "1", Tolerance: 1}, isHealthy: true},
+		{members: "m2 m1! m3", change: withoutPeerAddresses, want: controlplane.Member{Peer: "p1", ID: "1"}},
+		{members: "m2 m1@p1,p7#1! m3", want: controlplane.Member{Peer: "p1", ID: "1"}},
+		{members: "m2 m3", want: controlplane.Member{Peer: "p1"}},
+		{members: "m2 m3", change: withoutPeerAddresses, want: controlplane.Member{}},
+		{members: "m2 m3 @p1#9", want: controlplane.Member{Peer: "p1"}},
+		{members: "m2 m3 @p1#9", change: withoutPeerAddresses, want: controlplane.Member{Peer: "p1"}},
+	}
+
+	for _, tt := range tests {
+		t.Run(tt.members, func(t *testing.T) {
+			e := newStubCluster(tt.members, tt.change).etcd
+
+			got, err := e.ReadRemovableMember(t.Context())
+			require.NoError(t, err)
+			require.Equal(t, tt.want, *got)
+
+			isHealthy, err := e.HasHealthyMember(t.Context())
+			require.NoError(t, err)
+			require.Equal(t, tt.isHealthy, isHealthy)
+		})
 	}
 }
 
 func TestUnstartedMemberIsNotGivenToOneOfTwoMasters(t *testing.T) {
-	got, err := newWorld("m2 @p3#9", byNames).etcd.ReadRemovableMember(t.Context())
+	got, err := newStubCluster("m2 @p3#9", withoutPeerAddresses).etcd.ReadRemovableMember(t.Context())
 	require.ErrorIs(t, err, refused)
 	require.Empty(t, got.Peer)
 }
 
 func TestFailureToleranceIsTheLowestOfTheRollout(t *testing.T) {
 	masters := []string{"m1", "m2", "m3"}
-	now, worst, err := newWorld("m1 m2 m3!", nil).etcd.FailureTolerance(t.Context(), masters)
+	now, worst, err := newStubCluster("m1 m2 m3!", nil).etcd.FailureTolerance(t.Context(), masters)
 	require.NoError(t, err)
-	require.Equal(t, []int{0, -1}, []int{now, worst})
-	_, _, err = newWorld("m1 m2 m3@p7#3", nil).etcd.FailureTolerance(t.Context(), masters)
+	require.Zero(t, now)
+	require.Equal(t, -1, worst, "taking down a healthy member loses quorum")
+
+	_, _, err = newStubCluster("m1 m2 m3@p7#3", nil).etcd.FailureTolerance(t.Context(), masters)
 	require.ErrorIs(t, err, lifecycle.Conflict)
 }
 
 func TestOnlyThePlannedMemberLeaves(t *testing.T) {
-	leave := func(ctx context.Context, w *world) error {
-		return stub.Step(ctx, w.etcd.LeaveStep(w.etcd.Machine.CheckSameBoot))
+	leave := func(ctx context.Context, c *stubCluster) error {
+		return stub.Step(ctx, c.etcd.LeaveStep(c.etcd.Machine.CheckSameBoot))
 	}
-	runRows(t, leave, []row{
-		{"healthy", "m1 m2 m3", nil, passes, "remove 1"},
-		{"the check before refuses", "m1 m2 m3", rebooted, refused, ""},
-		{"another member is sick", "m1 m2 m3!", nil, refused, ""},
-		{"the node is back with a new member", "m1@p1#9 m2 m3", rebooted, passes, ""},
-		{"the plan has no member", "m1 m2 m3", noPlannedMember, passes, ""},
+
+	runCases(t, leave, []testCase{
+		{name: "healthy", members: "m1 m2 m3", want: passes, wantEffects: "remove 1"},
+		{name: "the check before refuses", members: "m1 m2 m3", given: rebooted, want: refused},
+		{name: "another member is unhealthy", members: "m1 m2 m3!", want: refused},
+		{name: "the node is back with a new member", members: "m1@p1#9 m2 m3", given: rebooted, want: passes},
+		{name: "the plan has no member", members: "m1 m2 m3", given: noPlannedMember, want: passes},
 	})
 }
 
 func TestEtcdIsStoppedOnlyOnThePlannedBoot(t *testing.T) {
-	runRows(t, func(ctx context.Context, w *world) error { return stub.Step(ctx, w.etcd.StopStep()) }, []row{
-		{"the same boot", "m2 m3", nil, passes, "stop"},
-		{"another boot", "m2 m3", rebooted, refused, ""},
+	stop := func(ctx context.Context, c *stubCluster) error { return stub.Step(ctx, c.etcd.StopStep()) }
+
+	runCases(t, stop, []testCase{
+		{name: "the same boot", members: "m2 m3", want: passes, wantEffects: "stop"},
+		{name: "another boot", members: "m2 m3", given: rebooted, want: refused},
 	})
 }
 
 func TestVotingMemberIsNotErased(t *testing.T) {
-	noAddress := func(w *world) { w.etcd.Member.Peer = "" }
-	runRows(t, func(ctx context.Context, w *world) error { return w.etcd.CheckMemberRemoved(ctx) }, []row{
-		{"removed", "m2 m3", nil, passes, ""},
-		{"added again", "@p1#9 m2 m3", nil, passes, ""},
-		{"a member", "m1 m2 m3", nil, refused, ""},
-		{"a sick member", "m1! m2 m3", nil, refused, ""},
-		{"a member of another name", "other@p1#1 m2 m3", nil, lifecycle.Conflict, ""},
-		{"removed, known by name", "m2 m3", noAddress, passes, ""},
-		{"a member, known by name", "m1 m2 m3", noAddress, refused, ""},
+	noAddress := func(c *stubCluster) { c.etcd.Member.Peer = "" }
+
+	runCases(t, func(ctx context.Context, c *stubCluster) error { return c.etcd.CheckMemberRemoved(ctx) }, []testCase{
+		{name: "removed", members: "m2 m3", want: passes},
+		{name: "added again", members: "@p1#9 m2 m3", want: passes},
+		{name: "a member", members: "m1 m2 m3", want: refused},
+		{name: "an unhealthy member", members: "m1! m2 m3", want: refused},
+		{name: "a member of another name", members: "other@p1#1 m2 m3", want: lifecycle.Conflict},
+		{name: "removed, known by name", members: "m2 m3", given: noAddress, want: passes},
+		{name: "a member, known by name", members: "m1 m2 m3", given: noAddress, want: refused},
 	})
 }
 
 func TestMasterJoinsOnlyTheMembersThatItExpects(t *testing.T) {
-	runRows(t, func(ctx context.Context, w *world) error { return stub.Step(ctx, w.etcd.JoinStep()) }, []row{
-		{"removed", "m2 m3", nil, passes, "add p1"},
-		{"added already", "m2 m3 @p1#9", nil, passes, ""},
-		{"the old member has not left", "m1 m2 m3", nil, lifecycle.Conflict, ""},
-		{"a further member", "m2 m3 m4", nil, refused, "add p1"},
-		{"a further member, and the step is repeated", "m2 m3 m4 @p1#9", nil, refused, ""},
-		{"a member has another address", "m2 m3@p7#3", nil, refused, "add p1"},
+	join := func(ctx context.Context, c *stubCluster) error { return stub.Step(ctx, c.etcd.JoinStep()) }
+
+	runCases(t, join, []testCase{
+		{name: "removed", members: "m2 m3", want: passes, wantEffects: "add p1"},
+		{name: "added already", members: "m2 m3 @p1#9", want: passes},
+		{name: "the old member has not left", members: "m1 m2 m3", want: lifecycle.Conflict},
+		{name: "a further member", members: "m2 m3 m4", want: refused, wantEffects: "add p1"},
+		{name: "a further member, and the step is repeated", members: "m2 m3 m4 @p1#9", want: refused},
+		{name: "a member has another address", members: "m2 m3@p7#3", want: refused, wantEffects: "add p1"},
 	})
 }
 
 // After a lost response, the engine asks only Done.
 func TestAddedMemberIsFound(t *testing.T) {
-	isDone, err := newWorld("m2 m3 @p1#9", nil).etcd.JoinStep().Done(t.Context())
+	isDone, err := newStubCluster("m2 m3 @p1#9", nil).etcd.JoinStep().Done(t.Context())
 	require.NoError(t, err)
 	require.True(t, isDone)
 }
 
 func TestOnlyAnIntactMasterRejoins(t *testing.T) {
-	cleanUp := func(ctx context.Context, w *world) error {
-		gates := gate.Cluster{Etcd: w, NamesMembers: true, PollInterval: 50 * time.Second}
-		return stub.Step(ctx, w.etcd.RejoinUnlessErasedStep(gates, func(context.Context) bool { return w.isErased }))
+	cleanUp := func(ctx context.Context, c *stubCluster) error {
+		gates := gate.Cluster{Etcd: c, NamesMembers: true, PollInterval: 50 * time.Second}
+		return stub.Step(ctx, c.etcd.RejoinUnlessErasedStep(gates, func(context.Context) bool { return c.isErased }))
 	}
-	runRows(t, cleanUp, []row{
-		{"removed", "m2 m3", nil, passes, "add p1, restart"},
-		{"added again", "m2 m3 @p1#9", nil, passes, "restart"},
-		{"removed by another run", "m2 m3", func(w *world) { w.run.Failed = nil }, passes, ""},
-		{"a member keeps its data", "m1! m2 m3", nil, passes, ""},
-		{"a member of another name keeps its data", "other@p1#7 m2 m3", nil, lifecycle.Conflict, ""},
-		{"the member stays sick", "m2 m3", func(w *world) { w.isBroken = true }, refused, "add p1, restart"},
-		{"erased", "m2 m3", erased, refused, ""},
-		{"rebooted", "m2 m3", rebooted, refused, ""},
+
+	runCases(t, cleanUp, []testCase{
+		{name: "removed", members: "m2 m3", want: passes, wantEffects: "add p1, restart"},
+		{name: "added again", members: "m2 m3 @p1#9", want: passes, wantEffects: "restart"},
+		{
+			name:    "removed by another run",
+			members: "m2 m3",
+			given:   func(c *stubCluster) { c.run.Failed = nil },
+			want:    passes,
+		},
+		{name: "a member keeps its data", members: "m1! m2 m3", want: passes},
+		{name: "a member of another name keeps its data", members: "other@p1#7 m2 m3", want: lifecycle.Conflict},
+		{
+			name:        "the member stays unhealthy",
+			members:     "m2 m3",
+			given:       func(c *stubCluster) { c.isBroken = true },
+			want:        refused,
+			wantEffects: "add p1, restart",
+		},
+		{name: "erased", members: "m2 m3", given: erased, want: refused},
+		{name: "rebooted", members: "m2 m3", given: rebooted, want: refused},
 	})
 }

@@ -29,14 +29,23 @@ func TestOnlyACompleteSnapshotIsSaved(t *testing.T) {
 	page := bytes.Repeat([]byte("x"), 512)
 	sum := sha256.Sum256(page)
 	whole := append(page, sum[:]...)
-	for want, source := range map[lifecycle.Kind]snapshotSource{
-		"":                    {data: whole},
-		lifecycle.Invalid:     {data: page},
-		lifecycle.Unavailable: {data: whole, err: lifecycle.Unavailable},
-	} {
-		var archive bytes.Buffer
-		err := Etcd{Cluster: source}.writeSnapshot(t.Context(), &archive, time.Time{})
-		require.Equal(t, want, lifecycle.KindOf(err), "%v", err)
-		require.Equal(t, want == "", bytes.Contains(archive.Bytes(), whole))
+	tests := map[string]struct {
+		source snapshotSource
+		want   lifecycle.Kind
+	}{
+		"complete":     {source: snapshotSource{data: whole}},
+		"no checksum":  {snapshotSource{data: page}, lifecycle.Invalid},
+		"stream fails": {snapshotSource{data: whole, err: lifecycle.Unavailable}, lifecycle.Unavailable},
+	}
+
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			var archive bytes.Buffer
+
+			err := Etcd{Cluster: tt.source}.writeSnapshot(t.Context(), &archive, time.Time{})
+
+			require.Equal(t, tt.want, lifecycle.KindOf(err), "%v", err)
+			require.Equal(t, tt.want == "", bytes.Contains(archive.Bytes(), whole))
+		})
 	}
 }
