@@ -294,6 +294,7 @@ func (e Etcd) JoinStep() lifecycle.Step {
 			if err != nil {
 				return false, err
 			}
+
 			old := e.plannedMember()
 			isNew := func(m etcd.Member) bool { return m.Peer == old.Peer && m.ID != old.ID }
 			if !slices.ContainsFunc(members, isNew) {
@@ -323,6 +324,7 @@ func (e Etcd) checkMembersMatchMasters(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	var want, got []string
 	for _, peer := range peers {
 		want = append(want, peer)
@@ -332,6 +334,7 @@ func (e Etcd) checkMembersMatchMasters(ctx context.Context) error {
 	}
 	slices.Sort(want)
 	slices.Sort(got)
+
 	if !slices.Equal(want, got) {
 		return lifecycle.Precondition.Errorf(
 			"the etcd members are %s, and a master that boots expects %s; it joins only if both are the "+
