@@ -15,55 +15,62 @@ import (
 )
 
 // pgNode returns the node of the first Postgres member with that role.
-func pgNode(t *testing.T, w *fakes.Cluster, role string) string {
+func pgNode(t *testing.T, cluster *fakes.Cluster, role string) string {
 	t.Helper()
-	list, err := w.Kube().Pods(t.Context(), kube.PodQuery{Labels: "spilo-role=" + role})
+	list, err := cluster.Kube().Pods(t.Context(), kube.PodQuery{Labels: "spilo-role=" + role})
 	require.NoError(t, err)
 	return list.Pods[0].Node
 }
 
-func moveLeaders(t *testing.T, w *fakes.Cluster, node string) error {
+func moveLeaders(t *testing.T, cluster *fakes.Cluster, node string) error {
 	t.Helper()
-	return database.MovePostgresLeaders(t.Context(), w.Kube(), node)
+	return database.MovePostgresLeaders(t.Context(), cluster.Kube(), node)
 }
 
 func TestPostgresLeaderMovesToAnUncordonedNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 3})
-		from, cordoned := pgNode(t, w, "master"), pgNode(t, w, "replica")
-		w.Kubernetes().Cordon(cordoned, "alice")
-		names, err := database.PostgresLeadersOn(t.Context(), w.Kube(), from)
+		cluster := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 3})
+		from, cordoned := pgNode(t, cluster, "master"), pgNode(t, cluster, "replica")
+		cluster.Kubernetes().Cordon(cordoned, "alice")
+		names, err := database.PostgresLeadersOn(t.Context(), cluster.Kube(), from)
 		require.NoError(t, err)
 		require.Equal(t, []string{"services/cray-smd-postgres"}, names)
 
-		w.LoseReply(fakes.KubeCreateObject.On(""))
-		require.NoError(t, moveLeaders(t, w, from))
-		require.NotContains(t, []string{from, cordoned}, pgNode(t, w, "master"))
-		require.NoError(t, moveLeaders(t, w, from))
+		cluster.LoseReply(fakes.KubeCreateObject.On(""))
+		require.NoError(t, moveLeaders(t, cluster, from))
+		require.NotContains(t, []string{from, cordoned}, pgNode(t, cluster, "master"))
+		require.NoError(t, moveLeaders(t, cluster, from))
+		require.Len(t, cluster.Calls(), 1, "neither the lost reply nor the second call repeats the switchover")
 
-		require.Len(t, w.Calls(), 1)
+		second := pgNode(t, cluster, "master")
+		require.NoError(t, kube.Cordon(t.Context(), cluster.Kube(), from))
+		require.NoError(t, moveLeaders(t, cluster, second))
+		require.Equal(t, cordoned, pgNode(t, cluster, "master"), "no other node is left that is not being drained")
 
-		second := pgNode(t, w, "master")
-		require.NoError(t, kube.Cordon(t.Context(), w.Kube(), from))
-		require.NoError(t, moveLeaders(t, w, second))
-		require.Equal(t, cordoned, pgNode(t, w, "master"), "no other node is left that is not being drained")
-		require.NoError(t, kube.Cordon(t.Context(), w.Kube(), second))
-		require.ErrorIs(t, moveLeaders(t, w, cordoned), lifecycle.Timeout)
+		require.NoError(t, kube.Cordon(t.Context(), cluster.Kube(), second))
+		require.ErrorIs(t, moveLeaders(t, cluster, cordoned), lifecycle.Timeout)
 	})
 }
 
 func TestPostgresLeaderStays(t *testing.T) {
-	for name, tt := range map[string]struct {
+	tests := map[string]struct {
 		workers int
 		ready   string
-	}{"a single instance": {1, "True"}, "a node that is not ready": {3, "Unknown"}} {
+	}{
+		"a single instance":        {workers: 1, ready: "True"},
+		"a node that is not ready": {workers: 3, ready: "Unknown"},
+	}
+
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := fakes.NewCluster(t, fakes.Layout{Workers: tt.workers})
-				node := pgNode(t, w, "master")
-				w.Kubernetes().ChangeNode(node, func(n *kube.Node) { n.Conditions = workerReady(tt.ready) })
-				require.NoError(t, moveLeaders(t, w, node))
-				require.Empty(t, w.Calls())
+				cluster := fakes.NewCluster(t, fakes.Layout{Workers: tt.workers})
+				node := pgNode(t, cluster, "master")
+				cluster.Kubernetes().ChangeNode(node, func(n *kube.Node) { n.Conditions = readyCondition(tt.ready) })
+
+				require.NoError(t, moveLeaders(t, cluster, node))
+
+				require.Empty(t, cluster.Calls())
 			})
 		})
 	}
@@ -81,35 +88,41 @@ func TestIgnoreFaultsOfAcceptsOnlyThatNode(t *testing.T) {
 			}
 		}
 	}
-	for name, tt := range map[string]struct {
-		spoil func(memkube.Admin, string)
-		wait  time.Duration
+	tests := map[string]struct {
+		change func(memkube.Admin, string)
+		wait   time.Duration
 	}{
 		"the recorded leader is not ready": {stop, 45 * time.Second},
 		"members are stranded":             {stop, time.Hour},
 		"members cannot be scheduled":      {unschedule, time.Hour},
-	} {
+	}
+
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 3})
-				expect := func(want bool, without string) {
+				cluster := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 3})
+				const healthy, unhealthy = true, false
+				requireWithout := func(without string, want bool) {
 					t.Helper()
-					ok, why, err := database.CheckEtcdPods(t.Context(), w.Kube(), database.IgnoreFaultsOf(without))
+					ignore := database.IgnoreFaultsOf(without)
+					ok, why, err := database.CheckEtcdPods(t.Context(), cluster.Kube(), ignore)
 					require.NoError(t, err)
 					require.Equal(t, want, ok, "etcd: %s", why)
-					ok, why, err = database.CheckPostgres(t.Context(), w.Kube(), database.IgnoreFaultsOf(without))
+					ok, why, err = database.CheckPostgres(t.Context(), cluster.Kube(), ignore)
 					require.NoError(t, err)
 					require.Equal(t, want, ok, "Postgres: %s", why)
 				}
-				node, other := pgNode(t, w, "master"), pgNode(t, w, "replica")
-				tt.spoil(w.Kubernetes(), node)
+				node, other := pgNode(t, cluster, "master"), pgNode(t, cluster, "replica")
+
+				tt.change(cluster.Kubernetes(), node)
 				time.Sleep(tt.wait)
-				expect(true, node)
-				expect(false, "")
-				expect(false, other)
-				tt.spoil(w.Kubernetes(), other)
+				requireWithout(node, healthy)
+				requireWithout("", unhealthy)
+				requireWithout(other, unhealthy)
+
+				tt.change(cluster.Kubernetes(), other)
 				time.Sleep(tt.wait)
-				expect(false, node)
+				requireWithout(node, unhealthy)
 			})
 		})
 	}

@@ -10,21 +10,24 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// workerSite is as much of a cluster as the checks look at. Tests change its fields between calls.
-type workerSite struct {
-	kube.API // what the checks must not use: nil
+// stubKube has the parts of the Kubernetes API that the checks read.
+type stubKube struct {
+	kube.API // nil, so any other call panics
 
 	pods    []kube.Pod
-	objects map[kube.ObjectQuery][]kube.Object // by group, resource, namespace, name
-	fails   error                              // of every read
+	objects map[kube.ObjectQuery][]kube.Object // by resource, namespace and name
+	readErr error                              // of every read
 }
 
-func (s *workerSite) Pods(_ context.Context, q kube.PodQuery) (kube.PodList, error) {
+func (s *stubKube) Pods(_ context.Context, q kube.PodQuery) (kube.PodList, error) {
 	var list kube.PodList
 	for _, p := range s.pods {
-		if q.Namespace != "" && p.Namespace != q.Namespace || q.Node != "" && p.Node != q.Node {
+		inOtherNamespace := q.Namespace != "" && p.Namespace != q.Namespace
+		onOtherNode := q.Node != "" && p.Node != q.Node
+		if inOtherNamespace || onOtherNode {
 			continue
 		}
+
 		switch q.Labels {
 		case "":
 		case "statefulset.kubernetes.io/pod-name":
@@ -36,16 +39,16 @@ func (s *workerSite) Pods(_ context.Context, q kube.PodQuery) (kube.PodList, err
 				continue
 			}
 		default:
-			return list, fmt.Errorf("the toy knows no selector %q", q.Labels)
+			return list, fmt.Errorf("the stub does not support the selector %q", q.Labels)
 		}
 		list.Pods = append(list.Pods, p)
 	}
-	return list, s.fails
+	return list, s.readErr
 }
 
-func (s *workerSite) Objects(_ context.Context, q kube.ObjectQuery) ([]kube.Object, error) {
-	if s.fails != nil {
-		return nil, s.fails
+func (s *stubKube) Objects(_ context.Context, q kube.ObjectQuery) ([]kube.Object, error) {
+	if s.readErr != nil {
+		return nil, s.readErr
 	}
 	if q.Version == "" {
 		return nil, fmt.Errorf("no version: %+v", q)
@@ -56,32 +59,33 @@ func (s *workerSite) Objects(_ context.Context, q kube.ObjectQuery) ([]kube.Obje
 	return nil, lifecycle.NotFound.Errorf("no %s %s/%s", q.Resource, q.Namespace, q.Name)
 }
 
-// newWorkerSite returns a healthy cluster with an etcd and a Postgres cluster on three workers.
-func newWorkerSite() *workerSite {
-	s := &workerSite{objects: map[kube.ObjectQuery][]kube.Object{}}
+// newStubKube returns a healthy cluster with an etcd and a Postgres cluster on three workers.
+func newStubKube() *stubKube {
+	s := &stubKube{objects: map[kube.ObjectQuery][]kube.Object{}}
 	s.addEtcdCluster("cray-bos-etcd", nil)
 	s.addPostgres("services", "cray-sls-postgres", 3)
-	s.pods = append(s.pods, workerPod("metallb-system", "metallb-speaker-x", "ncn-w001", nil))
+	s.pods = append(s.pods, runningPod("metallb-system", "metallb-speaker-x", "ncn-w001", nil))
 	return s
 }
 
-func workerReady(status string) []kube.Condition {
+func readyCondition(status string) []kube.Condition {
 	return []kube.Condition{{Type: "Ready", Status: status, Reason: "Because", Message: "of the test"}}
 }
 
-func workerPod(namespace, name, node string, labels map[string]string) kube.Pod {
+func runningPod(namespace, name, node string, labels map[string]string) kube.Pod {
 	return kube.Pod{
 		Meta: kube.Meta{Namespace: namespace, Name: name, Labels: labels, Annotations: map[string]string{}},
-		Node: node, Phase: kube.Running, Conditions: workerReady("True"),
+		Node: node, Phase: kube.Running, Conditions: readyCondition("True"),
 	}
 }
 
 // putObject puts an object where a get finds it, and adds it to the lists of its resource.
-func (s *workerSite) putObject(_, _, resource, namespace, name string, annotations map[string]string, body any) {
+func (s *stubKube) putObject(resource, namespace, name string, annotations map[string]string, body any) {
 	text, err := json.Marshal(body)
 	if err != nil {
 		text = []byte(err.Error())
 	}
+
 	o := kube.Object{Meta: kube.Meta{Namespace: namespace, Name: name, Annotations: annotations}, JSON: text}
 	s.objects[kube.ObjectQuery{Resource: resource, Namespace: namespace, Name: name}] = []kube.Object{o}
 	for _, ns := range []string{"", namespace} {
@@ -90,22 +94,22 @@ func (s *workerSite) putObject(_, _, resource, namespace, name string, annotatio
 	}
 }
 
-func (s *workerSite) addEtcdCluster(name string, size *int) {
+func (s *stubKube) addEtcdCluster(name string, size *int) {
 	spec := map[string]any{}
 	n := 3
 	if size != nil {
 		spec["size"], n = *size, *size
 	}
-	s.putObject("etcd.database.coreos.com", "v1beta2", "etcdclusters", "services", name, nil,
-		map[string]any{"spec": spec})
+	s.putObject("etcdclusters", "services", name, nil, map[string]any{"spec": spec})
+
 	for i := range n {
-		s.pods = append(s.pods, workerPod("services", fmt.Sprintf("%s-%d", name, i), fmt.Sprintf("ncn-w%03d", i%3+1),
+		s.pods = append(s.pods, runningPod("services", fmt.Sprintf("%s-%d", name, i), fmt.Sprintf("ncn-w%03d", i%3+1),
 			map[string]string{"app": "etcd", "etcd_cluster": name}))
 	}
 }
 
 // findPod returns the pod of that name, to be changed.
-func (s *workerSite) findPod(name string) *kube.Pod {
+func (s *stubKube) findPod(name string) *kube.Pod {
 	for i := range s.pods {
 		if s.pods[i].Name == name {
 			return &s.pods[i]
