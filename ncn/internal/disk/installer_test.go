@@ -40,10 +40,7 @@ func TestSelectForInstaller(t *testing.T) {
 	rootVolume := Device{Name: "/dev/mapper/vg-root", Type: "lvm", Signature: "xfs", Mountpoint: "/"}
 	dataVolume := Device{Name: "/dev/mapper/vg-data", Type: "lvm", Signature: "xfs", Mountpoint: "/data"}
 	oneGroup := []Device{
-		sataDisk(
-			"sda",
-			physicalVolume("sda1", "vg", rootVolume),
-		),
+		sataDisk("sda", physicalVolume("sda1", "vg", rootVolume)),
 		sataDisk("sdb", physicalVolume("sdb1", "vg", dataVolume)),
 	}
 	withoutID := func(d *Device) { d.WWN, d.Serial = "", "" }
@@ -51,13 +48,17 @@ func TestSelectForInstaller(t *testing.T) {
 	boot := sataDisk("sdb", partition("sdb1", "ext4", "/boot"))
 	twin := changed(data, func(d *Device) { d.WWN = system.WWN })
 	asPath := func(d *Device) { d.Children = []Device{{Name: "/dev/mapper/mpatha", Type: "mpath", Mountpoint: "/"}} }
+
 	const a, b = "wwn-0xsda", "wwn-0xsdb"
 	type ids = []string
-	for _, tt := range []struct {
-		name                string
-		devices             []Device
-		named               ids
-		erase, keep, choice ids // none of them: refused
+	tests := []struct {
+		name    string
+		devices []Device
+		named   ids // the disks that the operator has selected
+
+		// If none of these is set, the selection must be refused.
+		erase, keep ids
+		choice      ids // the candidates, if the operator must choose
 	}{
 		{name: "the disk under / is erased", devices: []Device{data, system}, erase: ids{a}, keep: ids{b}},
 		{name: "one disk", devices: []Device{system}, erase: ids{a}},
@@ -127,10 +128,14 @@ func TestSelectForInstaller(t *testing.T) {
 			devices: []Device{sataDisk("sda", root, dataVolume), sataDisk("sdb", dataVolume)},
 		},
 		{name: "a named disk is missing", devices: []Device{system, data}, named: ids{a, "wwn-0x1"}, choice: ids{a, b}},
-	} {
+	}
+
+	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			markSharedWWNs(tt.devices)
+
 			s, err := SelectForInstaller(tt.devices, tt.named)
+
 			choice, needsChoice := errors.AsType[*ChoiceError](err)
 			require.Equal(t, tt.choice != nil, needsChoice, "%v", err)
 			switch {

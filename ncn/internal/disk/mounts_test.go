@@ -9,6 +9,9 @@ import (
 	"github.com/ncnkit/lifecycle/internal/test/stub"
 )
 
+// fstabEntry returns the line that the mount script adds to /etc/fstab.
+func fstabEntry(m Mount) string { return m.scriptArgs()[5] }
+
 func TestMountsOffRoot(t *testing.T) {
 	const pod = "/var/lib/kubelet/pods/1/volumes/kubernetes.io~local-volume/a"
 	mirror := Device{Name: "/dev/md1", Type: "raid1"}
@@ -31,10 +34,12 @@ mounted /mnt/lun /dev/sde1 / u5 xfs rw
 fstab /mnt/vol1 /srv/my\x20data/vol1 bind
 fstab /srv/my\x20data /dev/md1 noatime
 `)
-	var entries []string
+
 	mounts := FindMountsOffRoot(devices)
+
+	var entries []string
 	for _, m := range mounts {
-		entries = append(entries, m.scriptArgs()[5])
+		entries = append(entries, fstabEntry(m))
 	}
 	require.Equal(t, []string{
 		`UUID=u1 /srv xfs ro,nofail 0 0`,
@@ -52,13 +57,24 @@ fstab /srv/my\x20data /dev/md1 noatime
 }
 
 func TestStateOfTheOldSystemIsNoData(t *testing.T) {
-	for target, want := range map[string][3]bool{ // only state, state and data, data
-		"/var/lib/etcd/wal": {true}, "/etc/kubernetes": {true}, "/var/lib/containerd": {true},
-		"/var": {false, true}, "/var/lib": {false, true},
-		"/var/lib/longhorn": {false, false, true}, "/etcetera": {false, false, true},
-	} {
-		m := Mount{Target: target}
-		require.Equal(t, want, [3]bool{m.HasOnlyState(), m.HasStateAndData(), m.IsData()}, target)
+	tests := map[string]struct{ onlyState, stateAndData, data bool }{
+		"/var/lib/etcd/wal":   {onlyState: true},
+		"/etc/kubernetes":     {onlyState: true},
+		"/var/lib/containerd": {onlyState: true},
+		"/var":                {stateAndData: true},
+		"/var/lib":            {stateAndData: true},
+		"/var/lib/longhorn":   {data: true},
+		"/etcetera":           {data: true},
+	}
+
+	for target, want := range tests {
+		t.Run(target, func(t *testing.T) {
+			m := Mount{Target: target}
+
+			require.Equal(t, want.onlyState, m.HasOnlyState())
+			require.Equal(t, want.stateAndData, m.HasStateAndData())
+			require.Equal(t, want.data, m.IsData())
+		})
 	}
 }
 
@@ -66,12 +82,13 @@ func TestStateOfTheOldSystemIsNoData(t *testing.T) {
 func TestFstabEntryWithoutOptions(t *testing.T) {
 	devices := []Device{sataDisk("sdb")}
 	addMounts(devices, "mounted /srv /dev/sdb / u1 ext4 rw,relatime\nfstab /srv /dev/sdb \n")
-	require.Equal(t, "UUID=u1 /srv ext4 defaults 0 0", FindMountsOffRoot(devices)[0].scriptArgs()[5])
+
+	require.Equal(t, "UUID=u1 /srv ext4 defaults 0 0", fstabEntry(FindMountsOffRoot(devices)[0]))
 }
 
 func TestLastingMounts(t *testing.T) {
 	const srv = "mounted /srv /dev/sdb / u xfs rw\n"
-	for _, tt := range []struct{ name, tran, listing, want string }{
+	tests := []struct{ name, tran, listing, want string }{
 		{"removable medium", "sata", "mounted /media/a /dev/sdb / u xfs rw", ""},
 		{"run-time mount", "sata", "mounted /run/a /dev/sdb / u xfs rw", ""},
 		{"mere directory", "sata", "mounted /srv /dev/sdb /a u xfs rw", ""},
@@ -79,19 +96,26 @@ func TestLastingMounts(t *testing.T) {
 		{"subvolume", "sata", "mounted /a /dev/sdb /a u btrfs subvol=/a", "UUID=u /a btrfs subvol=/a,nofail 0 0"},
 		{"remote disk in fstab", "iscsi", srv + "fstab /srv /dev/sdb rw", "UUID=u /srv xfs rw 0 0"},
 		{"recursive bind", "sata", srv + "fstab /srv /a rbind", "/a /srv none rbind 0 0"},
-	} {
-		devices, entries := []Device{attachedBy(sataDisk("sdb"), tt.tran, "")}, ""
-		addMounts(devices, tt.listing)
-		for _, m := range FindMountsOffRoot(devices) {
-			entries += m.scriptArgs()[5]
-		}
-		require.Equal(t, tt.want, entries, tt.name)
+	}
+
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			devices := []Device{attachedBy(sataDisk("sdb"), tt.tran, "")}
+			addMounts(devices, tt.listing)
+
+			var entries string
+			for _, m := range FindMountsOffRoot(devices) {
+				entries += fstabEntry(m)
+			}
+
+			require.Equal(t, tt.want, entries)
+		})
 	}
 }
 
 func TestListDevicesNeedsMounts(t *testing.T) {
 	const mounted = "mounted /srv /dev/sda / u xfs rw\n"
-	for name, tt := range map[string]struct {
+	tests := map[string]struct {
 		replies replies
 		want    error
 	}{
@@ -100,34 +124,44 @@ func TestListDevicesNeedsMounts(t *testing.T) {
 		"findmnt fails":   {replies{"ncn.mounts": {unreachable}}, unreachable},
 		"odd listing":     {replies{"ncn.mounts": {mounted}, "ncn.disks": {"oops"}}, refused},
 		"lsblk fails":     {replies{"ncn.mounts": {mounted}, "ncn.disks": {unreachable}}, unreachable},
-	} {
-		devices, err := ListDevicesWithMounts(t.Context(), newNode(t, tt.replies).Machine)
-		require.ErrorIs(t, err, tt.want, name)
-		require.Equal(t, tt.want == nil, len(FindMountsOffRoot(devices)) == 1, name)
+	}
+
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			devices, err := ListDevicesWithMounts(t.Context(), newNode(t, tt.replies).Machine)
+
+			require.ErrorIs(t, err, tt.want)
+			require.Equal(t, tt.want == nil, len(FindMountsOffRoot(devices)) == 1)
+		})
 	}
 }
 
 func TestOnlyAWaiverPassesOverAFailedMount(t *testing.T) {
 	failed := &lifecycle.ExitError{Status: 32}
-	for name, tt := range map[string]struct {
+	tests := map[string]struct {
 		reply               any
 		isWaived, hasRemark bool
 		want                error
 	}{
-		"mounted":                 {"", false, false, nil},
-		"failed":                  {failed, false, false, failed},
-		"failed, and waived":      {failed, true, true, nil},
-		"unreachable, and waived": {unreachable, true, false, unreachable},
-	} {
-		var run stub.Run
-		m := newNode(t, replies{"ncn.mount": {tt.reply}, "ncn.inspect": {"boot b\nuuid other\n"}}).Machine
-		dispensable := []string{"/other"}
-		if tt.isWaived {
-			dispensable = append(dispensable, "/srv")
-		}
-		mount := MountSteps(m, []Mount{{Target: "/srv"}}, dispensable)[0]
-		require.ErrorIs(t, mount.Do(run.Context(t.Context())), tt.want, name)
-		require.Equal(t, tt.hasRemark, run.Message != "", name)
-		require.ErrorIs(t, mount.Precondition(t.Context()), refused, "another machine")
+		"mounted":                 {want: nil},
+		"failed":                  {reply: failed, want: failed},
+		"failed, and waived":      {reply: failed, isWaived: true, hasRemark: true, want: nil},
+		"unreachable, and waived": {reply: unreachable, isWaived: true, want: unreachable},
+	}
+
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			var run stub.Run
+			m := newNode(t, replies{"ncn.mount": {tt.reply}, "ncn.inspect": {"boot b\nuuid other\n"}}).Machine
+			dispensable := []string{"/other"}
+			if tt.isWaived {
+				dispensable = append(dispensable, "/srv")
+			}
+			mount := MountSteps(m, []Mount{{Target: "/srv"}}, dispensable)[0]
+
+			require.ErrorIs(t, mount.Do(run.Context(t.Context())), tt.want)
+			require.Equal(t, tt.hasRemark, run.Message != "")
+			require.ErrorIs(t, mount.Precondition(t.Context()), refused, "another machine")
+		})
 	}
 }

@@ -13,26 +13,27 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// randomDisk is one disk of a random machine, and what a wipe must make of it, decided by its ID
-// alone.
+// randomDisk is one disk of a random machine, with its expected classification.
 type randomDisk struct {
-	tree map[string]any // as lsblk prints it; names are given later
-	sigs []string       // of the disk, and of what is on it
-	id   string
-	tell string // what disks.sh adds about what is on the disk
-	want string // victim, system, skip or refuse
+	tree       map[string]any // as lsblk prints it; names are given later
+	signatures []string       // of the disk, and of its partition
+	id         string
+	detail     string // a further line of disks.sh about the partition, with %s for its name
+	want       string // erase, system, skip or refuse
 }
 
-// randomMachine draws disks: what each of them is for is known before any has a name.
+// randomMachine returns one to six disks, which have no device names yet.
 func randomMachine(r *rand.Rand) []randomDisk {
 	var disks []randomDisk
 	for i := range 1 + r.IntN(6) {
 		wwn := fmt.Sprintf("0x5000c500%06x", r.IntN(1<<20)*16+i)
-		d := randomDisk{id: "wwn-" + wwn, sigs: []string{"gpt"}, want: "victim", tree: map[string]any{
+		d := randomDisk{id: "wwn-" + wwn, signatures: []string{"gpt"}, want: "erase", tree: map[string]any{
 			"type": "disk", "size": 480103981056, "tran": "sata", "wwn": wwn, "serial": "S", "model": "M", "ro": false,
 			"mountpoint": nil,
 		}}
 		part := map[string]any{"type": "part", "size": 1 << 30, "mountpoint": nil}
+
+		// A single refused disk refuses the whole machine, so those cases are made rarer.
 		switch r.IntN(13) {
 		case 0:
 			d.tree["tran"], d.want = "usb", "skip"
@@ -45,14 +46,14 @@ func randomMachine(r *rand.Rand) []randomDisk {
 		case 5:
 			part["mountpoint"] = []string{"/var/lib/containerd", "/var/lib/kubelet"}[r.IntN(2)]
 		case 6:
-			d.sigs[0] = ""
+			d.signatures[0] = ""
 		case 7:
 			if r.IntN(4) == 0 {
 				part["mountpoint"], d.want = "/srv/data", "refuse"
 			}
 		case 8:
 			if r.IntN(4) == 0 {
-				d.sigs[0], d.want = "zfs_member", "refuse"
+				d.signatures[0], d.want = "zfs_member", "refuse"
 			}
 		case 9:
 			if r.IntN(4) == 0 {
@@ -69,13 +70,14 @@ func randomMachine(r *rand.Rand) []randomDisk {
 		case 12:
 			d.tree["wwn"], d.tree["serial"], d.id = nil, wwn, "serial-"+wwn
 		}
+
 		if r.IntN(3) > 0 || part["mountpoint"] != nil || part["type"] != "part" {
 			d.tree["children"] = []any{part}
 			kind := r.IntN(5)
-			d.sigs = append(d.sigs, []string{"", "xfs", "ext4", "LVM2_member", "linux_raid_member"}[kind])
-			d.tell = []string{"", "label %s CONLIB", "label %s K8SLET", "owner %s -", "owner %s MD_NAME=any:AUX"}[kind]
-			if kind > 0 && d.want == "victim" && part["mountpoint"] == nil && r.IntN(8) == 0 {
-				d.tell = []string{
+			d.signatures = append(d.signatures, []string{"", "xfs", "ext4", "LVM2_member", "linux_raid_member"}[kind])
+			d.detail = []string{"", "label %s CONLIB", "label %s K8SLET", "owner %s -", "owner %s MD_NAME=any:AUX"}[kind]
+			if kind > 0 && d.want == "erase" && part["mountpoint"] == nil && r.IntN(8) == 0 {
+				d.detail = []string{
 					"", "label %s HOME", "", "owner %s ceph-1 used -", "owner %s MD_NAME=other:data",
 				}[kind]
 				d.want = "refuse"
@@ -96,24 +98,24 @@ func formatDiskListing(t *testing.T, r *rand.Rand, disks []randomDisk) []byte {
 		d := disks[at]
 		name := fmt.Sprintf("/dev/sd%c", 'a'+i)
 		d.tree["name"] = name
-		fmt.Fprintf(&signatures, "signature %s %s\n", name, d.sigs[0])
+		fmt.Fprintf(&signatures, "signature %s %s\n", name, d.signatures[0])
 		if children, ok := d.tree["children"].([]any); ok {
 			children[0].(map[string]any)["name"] = name + "1"
-			fmt.Fprintf(&signatures, "signature %s %s\n", name+"1", d.sigs[1])
-			if d.tell != "" {
-				fmt.Fprintf(&signatures, d.tell+"\n", name+"1")
+			fmt.Fprintf(&signatures, "signature %s %s\n", name+"1", d.signatures[1])
+			if d.detail != "" {
+				fmt.Fprintf(&signatures, d.detail+"\n", name+"1")
 			}
 		}
 		list = append(list, d.tree)
 	}
+
 	text, err := json.Marshal(map[string]any{"blockdevices": list})
 	require.NoError(t, err)
 	return append(append(text, '\n'), signatures.String()...)
 }
 
-// Whatever the kernel calls them and in whatever order, the disks that are erased are those that
-// their IDs say, all of them and no other; one that must not be erased refuses all (reliability,
-// row 14).
+// The selection depends on the disks' IDs, and not on their device names or their order. If one
+// disk must not be erased, the whole wipe is refused.
 func TestRandomMachines(t *testing.T) {
 	for seed := range uint64(1000) {
 		r := rand.New(rand.NewPCG(seed, 14))
@@ -122,22 +124,25 @@ func TestRandomMachines(t *testing.T) {
 		for _, d := range disks {
 			want[d.want] = append(want[d.want], d.id)
 		}
+
 		var first Selection
 		for round := range 3 {
 			devices, err := parseDisks(formatDiskListing(t, r, disks))
 			require.NoError(t, err, "seed %d", seed)
 			got, err := SelectForWipe(devices, lifecycle.Worker, workerLayout())
-			if len(want["refuse"]) > 0 || len(want["victim"]) == 0 {
+			if len(want["refuse"]) > 0 || len(want["erase"]) == 0 {
 				require.ErrorIs(t, err, lifecycle.Precondition, "seed %d", seed)
 				continue
 			}
+
 			require.NoError(t, err, "seed %d", seed)
-			require.ElementsMatch(t, want["victim"], diskIDs(got.WipeTargets), "seed %d", seed)
-			require.ElementsMatch(t, want["system"], diskIDs(got.System), "seed %d", seed)
+			require.ElementsMatch(t, want["erase"], listIDs(got.WipeTargets), "seed %d", seed)
+			require.ElementsMatch(t, want["system"], listIDs(got.System), "seed %d", seed)
 			for _, v := range got.WipeTargets {
 				at := slices.IndexFunc(disks, func(d randomDisk) bool { return d.id == v.ID })
 				require.Equal(t, disks[at].tree["name"], v.Name, "seed %d", seed)
 			}
+
 			if round == 0 {
 				first = got
 				continue
@@ -145,12 +150,4 @@ func TestRandomMachines(t *testing.T) {
 			require.NoError(t, first.checkUnchanged(got), "seed %d", seed)
 		}
 	}
-}
-
-func diskIDs(disks []Disk) []string {
-	var all []string
-	for _, d := range disks {
-		all = append(all, d.ID)
-	}
-	return all
 }

@@ -38,31 +38,34 @@ func masterLayout() Layout {
 
 func TestWipeRefusesForeignContent(t *testing.T) {
 	const lvm, raid, luks = "LVM2_member", "linux_raid_member", "crypto_LUKS"
-	for _, tt := range []struct {
+	tests := []struct {
 		name, signature, label, owner string
 		want                          error
 	}{
-		{"empty", "", "", "", nil},
-		{"unreadable", "unreadable", "", "", refused},
-		{"OSD", "ceph_bluestore", "", "", refused},
-		{"own file system", "xfs", "CONLIB", "", nil},
-		{"foreign xfs", "xfs", "HOME", "", refused},
-		{"foreign ext4", "ext4", "", "", refused},
-		{"foreign vfat", "vfat", "", "", refused},
-		{"foreign vfat with a table", "vfat dos", "", "", refused},
-		{"own container", luks, "ETCDLVM", "", nil},
-		{"foreign container", luks, "HOME", "", refused},
-		{"only the label of the container", "zfs_member", "ETCDLVM", "", refused},
-		{"own volume group", lvm, "", "metalvg0", nil},
-		{"no volume group", lvm, "", "-", nil},
-		{"unknown volume group", lvm, "", "", refused},
-		{"foreign volume group", lvm, "", "ceph-1", refused},
-		{"own array", raid, "", "MD_NAME=any:AUX", nil},
-		{"foreign array", raid, "", "MD_NAME=other:AUX", refused},
-	} {
+		{name: "empty", want: nil},
+		{name: "unreadable", signature: "unreadable", want: refused},
+		{name: "OSD", signature: "ceph_bluestore", want: refused},
+		{name: "own file system", signature: "xfs", label: "CONLIB", want: nil},
+		{name: "foreign xfs", signature: "xfs", label: "HOME", want: refused},
+		{name: "foreign ext4", signature: "ext4", want: refused},
+		{name: "foreign vfat", signature: "vfat", want: refused},
+		{name: "foreign vfat with a table", signature: "vfat dos", want: refused},
+		{name: "own container", signature: luks, label: "ETCDLVM", want: nil},
+		{name: "foreign container", signature: luks, label: "HOME", want: refused},
+		{name: "only the label of the container", signature: "zfs_member", label: "ETCDLVM", want: refused},
+		{name: "own volume group", signature: lvm, owner: "metalvg0", want: nil},
+		{name: "no volume group", signature: lvm, owner: "-", want: nil},
+		{name: "unknown volume group", signature: lvm, want: refused},
+		{name: "foreign volume group", signature: lvm, owner: "ceph-1", want: refused},
+		{name: "own array", signature: raid, owner: "MD_NAME=any:AUX", want: nil},
+		{name: "foreign array", signature: raid, owner: "MD_NAME=other:AUX", want: refused},
+	}
+
+	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			part := partition("sda1", tt.signature, "")
 			part.label, part.Owner = tt.label, strings.Fields(tt.owner)
+
 			for _, d := range []Device{sataDisk("sda", part, partition("sda2", "", "")), systemDisk("sda", part)} {
 				_, err := SelectForWipe([]Device{d, sataDisk("sdb")}, lifecycle.Master, masterLayout())
 				require.ErrorIs(t, err, tt.want)
@@ -82,7 +85,7 @@ func TestWipeJudgesAFurtherDisk(t *testing.T) {
 	heldBy := func(kind, name string) Device {
 		return sataDisk("sdb", Device{Type: kind, Name: "/dev/mapper/" + name})
 	}
-	for _, tt := range []struct {
+	tests := []struct {
 		name string
 		disk Device
 		want error
@@ -100,10 +103,15 @@ func TestWipeJudgesAFurtherDisk(t *testing.T) {
 		{"own container", heldBy("crypt", "ETCDLVM"), nil},
 		{"foreign container", heldBy("crypt", "HOME"), refused},
 		{"only the name of the container", heldBy("mpath", "ETCDLVM"), refused},
-	} {
-		devices := []Device{systemDisk("sda"), tt.disk, sataDisk("sdc")}
-		_, err := SelectForWipe(devices, lifecycle.Master, masterLayout())
-		require.ErrorIs(t, err, tt.want, tt.name)
+	}
+
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			devices := []Device{systemDisk("sda"), tt.disk, sataDisk("sdc")}
+			_, err := SelectForWipe(devices, lifecycle.Master, masterLayout())
+
+			require.ErrorIs(t, err, tt.want)
+		})
 	}
 }
 
@@ -119,6 +127,7 @@ func TestWipeReleasesOnlyWhatItErases(t *testing.T) {
 		attachedBy(sataDisk("sdf", partition("sdf1", "xfs", "/mnt/other")), "usb", ""),
 		{Name: "/dev/loop0", Type: "loop", Mountpoint: "/mnt/rootfs"},
 	}, lifecycle.Master, masterLayout())
+
 	require.NoError(t, err)
 	require.Equal(t, []string{"wwn-0xsdc", "wwn-0xsdd"}, listIDs(s.WipeTargets))
 	require.Equal(t, []string{"wwn-0xsda", "wwn-0xsdb"}, listIDs(s.System))
@@ -132,34 +141,50 @@ func TestWipeReleasesOnlyWhatItErases(t *testing.T) {
 func TestStorageNodeKeepsItsOSDs(t *testing.T) {
 	a := systemDisk("sda", volume("metalvg0-A", "/var/lib/sdu"), volume("metalvg1-A", "/run/containerd/a"))
 	b, osd := systemDisk("sdb"), sized(sataDisk("sdd"), a.Size+1)
+
 	s, err := SelectForWipe([]Device{a, b, osd, sized(sataDisk("sdc"), osd.Size)}, lifecycle.Storage, workerLayout())
+
 	require.NoError(t, err)
 	require.Empty(t, s.WipeTargets)
 	require.Equal(t, []string{"wwn-0xsdc", "wwn-0xsdd"}, listIDs(s.Kept))
 	require.Equal(t, []string{"metalvg0", "metalvg1"}, s.Groups)
 	require.Equal(t, []string{"/run/containerd", "/var/lib/sdu"}, s.Umounts)
 
-	for name, devices := range map[string][]Device{
+	tests := map[string][]Device{
 		"one system disk":                    {a, osd},
 		"three system disks":                 {a, b, systemDisk("sdc"), osd},
 		"a smaller OSD":                      {a, b, osd, sized(sataDisk("sde"), 1)},
 		"an OSD as large as one system disk": {a, sized(b, osd.Size), osd},
-	} {
-		_, err := SelectForWipe(devices, lifecycle.Storage, workerLayout())
-		require.ErrorIs(t, err, refused, name)
+	}
+
+	for name, devices := range tests {
+		t.Run(name, func(t *testing.T) {
+			_, err := SelectForWipe(devices, lifecycle.Storage, workerLayout())
+			require.ErrorIs(t, err, refused)
+		})
 	}
 }
 
 func TestEachChangeOfASelectionIsRefused(t *testing.T) {
 	disks, names := []Disk{{ID: "a"}}, []string{"a"}
-	for _, s := range []Selection{
-		{WipeTargets: disks}, {System: disks}, {Kept: disks},
-		{Umounts: names}, {Groups: names}, {Arrays: names}, {Crypts: names}, {Media: names},
-	} {
-		require.NoError(t, s.checkUnchanged(s))
-		require.ErrorIs(t, s.checkUnchanged(Selection{}), refused, "%+v disappears", s)
-		require.ErrorIs(t, Selection{}.checkUnchanged(s), refused, "%+v appears", s)
-		require.Equal(t, s.System != nil, s.CheckSameSystemDisks(Selection{}) != nil, "%+v", s)
+	tests := map[string]Selection{
+		"wipe targets":  {WipeTargets: disks},
+		"system disks":  {System: disks},
+		"kept disks":    {Kept: disks},
+		"mounts":        {Umounts: names},
+		"volume groups": {Groups: names},
+		"arrays":        {Arrays: names},
+		"LUKS devices":  {Crypts: names},
+		"media":         {Media: names},
+	}
+
+	for name, s := range tests {
+		t.Run(name, func(t *testing.T) {
+			require.NoError(t, s.checkUnchanged(s))
+			require.ErrorIs(t, s.checkUnchanged(Selection{}), refused, "%+v disappears", s)
+			require.ErrorIs(t, Selection{}.checkUnchanged(s), refused, "%+v appears", s)
+			require.Equal(t, s.System != nil, s.CheckSameSystemDisks(Selection{}) != nil, "%+v", s)
+		})
 	}
 }
 
@@ -183,23 +208,31 @@ func TestInstallerMustKeepEachLocalDisk(t *testing.T) {
 	array := Device{Name: "/dev/sda3", Signature: "linux_raid_member", Owner: []string{"MD_NAME=0"}}
 	system := sataDisk("sda", partition("sda1", "xfs", "/sysroot"), physicalVolume("sda2", "-"), array)
 	array.Name = "/dev/sdb1"
-	for name, tt := range map[string]struct {
+	tests := map[string]struct {
 		disks  []Device
 		isKept bool
 	}{
-		"local NVMe":               {[]Device{attachedBy(blank, "nvme", "pcie")}, true},
-		"no volume group":          {[]Device{sataDisk("sdb", physicalVolume("sdb1", "-"))}, true},
-		"unknown volume group":     {[]Device{sataDisk("sdb", partition("sdb1", "LVM2_member", ""))}, true},
-		"array with the same name": {[]Device{sataDisk("sdb", array)}, true},
-		"remote NVMe":              {[]Device{attachedBy(blank, "nvme", "tcp")}, false},
-		"two paths":                {[]Device{blank, blank}, false},
-		"empty drive":              {[]Device{sized(blank, 0)}, false},
-		"read-only":                {[]Device{changed(blank, func(d *Device) { d.RO = true })}, false},
-		"optical":                  {[]Device{changed(blank, func(d *Device) { d.Type = "rom" })}, false},
-	} {
-		s, err := SelectForInstaller(append(tt.disks, system), []string{"wwn-0xsda"})
-		require.NoError(t, err, name)
-		require.Equal(t, tt.isKept, slices.ContainsFunc(s.Kept, func(d Disk) bool { return d.Serial == "S-sdb" }), name)
+		"local NVMe":      {disks: []Device{attachedBy(blank, "nvme", "pcie")}, isKept: true},
+		"no volume group": {disks: []Device{sataDisk("sdb", physicalVolume("sdb1", "-"))}, isKept: true},
+		"unknown volume group": {
+			disks:  []Device{sataDisk("sdb", partition("sdb1", "LVM2_member", ""))},
+			isKept: true,
+		},
+		"array with the same name": {disks: []Device{sataDisk("sdb", array)}, isKept: true},
+		"remote NVMe":              {disks: []Device{attachedBy(blank, "nvme", "tcp")}},
+		"two paths":                {disks: []Device{blank, blank}},
+		"empty drive":              {disks: []Device{sized(blank, 0)}},
+		"read-only":                {disks: []Device{changed(blank, func(d *Device) { d.RO = true })}},
+		"optical":                  {disks: []Device{changed(blank, func(d *Device) { d.Type = "rom" })}},
+	}
+
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			s, err := SelectForInstaller(append(tt.disks, system), []string{"wwn-0xsda"})
+
+			require.NoError(t, err)
+			require.Equal(t, tt.isKept, slices.ContainsFunc(s.Kept, func(d Disk) bool { return d.Serial == "S-sdb" }))
+		})
 	}
 }
 

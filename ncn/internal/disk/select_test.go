@@ -1,7 +1,6 @@
 package disk
 
 import (
-	"fmt"
 	"os/exec"
 	"strings"
 	"testing"
@@ -40,7 +39,7 @@ signature /dev/sr0
 signature /dev/zram0 
 `
 
-// workerLayout is that of a worker of CSM. This package cannot import csm.
+// workerLayout returns a copy of CSM's worker layout, because this package cannot import csm.
 func workerLayout() Layout {
 	return Layout{
 		SystemMounts: []string{"/", "/run/initramfs", "/metal/recovery"},
@@ -49,14 +48,7 @@ func workerLayout() Layout {
 		},
 		VolumeGroups: []string{"metal*"},
 		Labels: []string{
-			"BOOTRAID",
-			"SQFSRAID",
-			"ROOTRAID",
-			"CRAYS3CACHE",
-			"CONRUN",
-			"CONLIB",
-			"K8SLET",
-			"CRAYSDU",
+			"BOOTRAID", "SQFSRAID", "ROOTRAID", "CRAYS3CACHE", "CONRUN", "CONLIB", "K8SLET", "CRAYSDU",
 		},
 		Arrays: []string{"BOOT", "SQFS", "ROOT", "AUX"},
 	}
@@ -65,7 +57,9 @@ func workerLayout() Layout {
 func TestSelect(t *testing.T) {
 	devices, err := parseDisks([]byte(listing))
 	require.NoError(t, err)
+
 	s, err := SelectForWipe(devices, lifecycle.Worker, workerLayout())
+
 	require.NoError(t, err)
 	require.Equal(t, []Disk{{ID: "wwn-eui.0025385", Size: 1920383410176, Model: "MZQL2", Name: "/dev/nvme0n1"}},
 		s.WipeTargets)
@@ -79,84 +73,89 @@ func TestSelect(t *testing.T) {
 
 // Arrays and volume groups that lie over several disks are stopped and removed once.
 func TestSelectMirrors(t *testing.T) {
+	member := func(name, array, volume string) Device {
+		raid := Device{Name: array, Type: "raid1", Children: []Device{{Name: volume, Type: "lvm"}}}
+		return Device{Name: name, Type: "part", Children: []Device{raid}}
+	}
 	mirrors := func(disk string) Device {
 		return Device{Name: disk, Type: "disk", Size: 1, WWN: disk, Signature: "gpt", Children: []Device{
-			{
-				Name: disk + "1", Type: "part", Children: []Device{
-					{
-						Name: "/dev/md1", Type: "raid1",
-						Children: []Device{{Name: "/dev/mapper/metalvg1-A", Type: "lvm"}},
-					},
-				},
-			},
-			{
-				Name: disk + "2", Type: "part", Children: []Device{
-					{
-						Name: "/dev/md0", Type: "raid1",
-						Children: []Device{{Name: "/dev/mapper/metalvg0-B", Type: "lvm"}},
-					},
-				},
-			},
+			member(disk+"1", "/dev/md1", "/dev/mapper/metalvg1-A"),
+			member(disk+"2", "/dev/md0", "/dev/mapper/metalvg0-B"),
 		}}
 	}
+
 	s, err := SelectForWipe([]Device{mirrors("/dev/sda"), mirrors("/dev/sdb")}, lifecycle.Worker, workerLayout())
+
 	require.NoError(t, err)
 	require.Equal(t, []string{"/dev/md0", "/dev/md1"}, s.Arrays)
 	require.Equal(t, []string{"metalvg0", "metalvg1"}, s.Groups)
 }
 
-// Whatever is renumbered, the same disks are chosen; whatever is added or taken away is named.
+// A new device name is not a change. Any other difference is refused, and the error names it.
 func TestSelectionDetectsChangedDisks(t *testing.T) {
-	chosen := func(text string) Selection {
+	selectFrom := func(t *testing.T, text string) Selection {
 		devices, err := parseDisks([]byte(text))
 		require.NoError(t, err)
 		s, err := SelectForWipe(devices, lifecycle.Worker, workerLayout())
 		require.NoError(t, err)
 		return s
 	}
-	was := chosen(listing)
-	renamed := strings.NewReplacer("/dev/nvme0n1", "/dev/nvme7n1").Replace(listing)
-	require.NoError(t, was.checkUnchanged(chosen(renamed)))
-	for what, text := range map[string]string{
-		"wwn-eui.other":    strings.ReplaceAll(listing, "eui.0025385", "eui.other"),
-		"wwn-0xother":      strings.ReplaceAll(listing, "0x5002538e1", "0xother"),
-		"/var/lib/kubelet": strings.ReplaceAll(listing, "/var/lib/containerd", "/var/lib/kubelet"),
-		"metalother": strings.ReplaceAll(strings.ReplaceAll(listing, "metal--vg0", "metalother"), "metal-vg0",
-			"metalother"),
-	} {
-		err := was.checkUnchanged(chosen(text))
-		require.ErrorIs(t, err, lifecycle.Precondition)
-		require.ErrorContains(t, err, what)
+
+	before := selectFrom(t, listing)
+	require.NoError(t, before.checkUnchanged(selectFrom(t, listingWith("/dev/nvme0n1", "/dev/nvme7n1"))))
+
+	tests := map[string]string{
+		"wwn-eui.other":    listingWith("eui.0025385", "eui.other"),
+		"wwn-0xother":      listingWith("0x5002538e1", "0xother"),
+		"/var/lib/kubelet": listingWith("/var/lib/containerd", "/var/lib/kubelet"),
+		"metalother":       listingWith("metal--vg0", "metalother", "metal-vg0", "metalother"),
+	}
+
+	for what, text := range tests {
+		t.Run(what, func(t *testing.T) {
+			err := before.checkUnchanged(selectFrom(t, text))
+
+			require.ErrorIs(t, err, lifecycle.Precondition)
+			require.ErrorContains(t, err, what)
+		})
 	}
 }
 
 func TestParseDisksRefuses(t *testing.T) {
-	for name, text := range map[string]string{
+	tests := map[string]string{
 		"nothing":          "",
 		"no JSON":          "lsblk: unknown column",
 		"a device unread":  strings.Replace(listing, "signature /dev/sda1 linux_raid_member \n", "", 1),
 		"an unknown tag":   listing + "oops /dev/sda\n",
 		"an odd line":      listing + "oops\n",
 		"a torn last line": strings.TrimSuffix(listing, "signature /dev/zram0 \n") + "signature",
-	} {
-		_, err := parseDisks([]byte(text))
-		require.ErrorIs(t, err, lifecycle.Precondition, name)
+	}
+
+	for name, text := range tests {
+		t.Run(name, func(t *testing.T) {
+			_, err := parseDisks([]byte(text))
+			require.ErrorIs(t, err, lifecycle.Precondition)
+		})
 	}
 }
 
 func TestVolumeGroupOf(t *testing.T) {
-	for name, want := range map[string]string{
+	tests := map[string]string{
 		"/dev/mapper/metalvg0-CONLIB":      "metalvg0",
 		"/dev/mapper/my--vg-my--lv":        "my-vg",
 		"/dev/mapper/a----b-c":             "a--b",
 		"/dev/mapper/customer--data-home1": "customer-data",
-	} {
-		require.Equal(t, want, volumeGroupOf(name))
+	}
+
+	for name, want := range tests {
+		t.Run(want, func(t *testing.T) {
+			require.Equal(t, want, volumeGroupOf(name))
+		})
 	}
 }
 
 func TestParseWipeStatus(t *testing.T) {
-	for text, want := range map[string]wipeStatus{
+	tests := map[string]wipeStatus{
 		"boot b1\nabsent\n": {boot: "b1", state: "absent"},
 		"boot b1\nend\n":    {boot: "b1", state: "running", detail: "beginning"},
 		"boot b1\npid 7\nerasing\nalive\nend\n": {
@@ -175,8 +174,12 @@ func TestParseWipeStatus(t *testing.T) {
 		"boot b1\npid 7\nfailed /dev/sdc is held\nend\n": {
 			boot: "b1", state: "failed", detail: "/dev/sdc is held",
 		},
-	} {
-		require.Equal(t, want, parseWipeStatus([]byte(text)), text)
+	}
+
+	for text, want := range tests {
+		t.Run(want.state+" "+want.detail, func(t *testing.T) {
+			require.Equal(t, want, parseWipeStatus([]byte(text)), text)
+		})
 	}
 }
 
@@ -191,10 +194,10 @@ func FuzzParseDisks(f *testing.F) {
 		if err != nil {
 			return
 		}
+
 		for _, v := range s.WipeTargets {
-			if v.ID == "" || fmt.Sprint(s.checkUnchanged(s)) != "<nil>" {
-				t.Fatalf("chose %+v", s)
-			}
+			require.NotEmpty(t, v.ID)
+			require.NoError(t, s.checkUnchanged(s))
 		}
 	})
 }
@@ -215,6 +218,7 @@ func TestDisksScriptOnThisMachine(t *testing.T) {
 	}
 	out, err := exec.CommandContext(t.Context(), "/bin/sh", "-c", machine.Scripts()["ncn.disks"]).Output()
 	require.NoError(t, err)
+
 	devices, err := parseDisks(out)
 	require.NoError(t, err, "%s", out)
 	for _, d := range devices {

@@ -13,8 +13,8 @@ func surveyOf(listing string, devices ...Device) Survey {
 	return NewSurvey(devices)
 }
 
-// namesOf marks the content that a backup can keep with "+".
-func namesOf(s Survey) string {
+// dataNames lists the data that the survey has found. A "+" marks data that a backup can save.
+func dataNames(s Survey) string {
 	var names []string
 	for _, c := range s.Data {
 		if c.Path != "" {
@@ -38,9 +38,11 @@ func TestSurveyJudgesAPartitionBesideTheSystem(t *testing.T) {
 	mountedAt := func(at string) Device { return partition("sda1", "xfs", at) }
 	idle := func(signature string, size int64) Device { return sized(partition("sda1", signature, ""), size) }
 	mount := func(at, root string) string { return "mounted " + at + " /dev/sda1 " + root + " u xfs rw\n" }
-	for name, tt := range map[string]struct {
-		part          Device
-		listing, want string
+
+	tests := map[string]struct {
+		part    Device
+		listing string
+		want    string // the data found, with "+" if a backup can save it
 	}{
 		"ostree":               {mountedAt("/sysroot"), "", ""},
 		"swap in use":          {mountedAt("[SWAP]"), "", ""},
@@ -77,8 +79,14 @@ func TestSurveyJudgesAPartitionBesideTheSystem(t *testing.T) {
 		"exported group":        {physicalVolume("sda1", "vg"), "group vg 1", part},
 		"two groups of a name":  {physicalVolume("sda1", "vg"), group + group, "vg/a " + part},
 		"unknown group":         {idle("LVM2_member", 1<<30), group, part},
-	} {
-		require.Equal(t, tt.want, namesOf(surveyOf(tt.listing, systemDisk("sda", tt.part), sataDisk("sdb"))), name)
+	}
+
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			s := surveyOf(tt.listing, systemDisk("sda", tt.part), sataDisk("sdb"))
+
+			require.Equal(t, tt.want, dataNames(s))
+		})
 	}
 }
 
@@ -97,7 +105,8 @@ volume my-vg thin u7 4194304 public thin,sparse
 `,
 		sataDisk("sda", physicalVolume("sda1", "my-vg", inner("root_rimage_0", root), inner("pool_tmeta", pool))),
 		sataDisk("sdb", physicalVolume("sdb1", "my-vg", inner("root_rimage_1", root), inner("pool_tdata", pool))))
-	require.Equal(t, "/srv+ my-vg/old-db", namesOf(s))
+
+	require.Equal(t, "/srv+ my-vg/old-db", dataNames(s))
 	require.Equal(t, Content{
 		Name: "my-vg/old-db", Identity: "u2", Description: "the inactive logical volume my-vg/old-db (4.0 GB)",
 		Disks: []string{"wwn-0xsda", "serial-S-sda", "wwn-0xsdb", "serial-S-sdb"},
@@ -110,28 +119,42 @@ func TestSurveyFindsTheRedundancyOfTheRoot(t *testing.T) {
 	root := func(level string) Device { return stacked(level, "md0", "ext4", "/") }
 	lvm := func(name string) Device { return stacked("raid1", name, "LVM2_member", "", volume("vg-root", "/")) }
 	const on = " on /dev/sda, /dev/sdb"
-	for name, tt := range map[string]struct {
+	tests := map[string]struct {
 		devices []Device
 		want    string
 		mirror  int
 	}{
-		"raid0":          {pair(root("raid0")), "", 0},
-		"raid1":          {pair(root("raid1")), "raid1" + on, 2},
-		"raid5":          {pair(root("raid5")), "raid5" + on, 0},
-		"raid6":          {pair(root("raid6")), "raid6" + on, 0},
-		"raid10":         {pair(root("raid10")), "raid10" + on, 0},
-		"half a mirror":  {pair(root("raid1"))[:1], "", 0},
-		"LVM on md":      {pair(lvm("md0")), "raid1" + on, 2},
-		"mirror of data": {append(pair(stacked("raid1", "md0", "xfs", "/srv")), systemDisk("sdc")), "", 0},
-		"boot elsewhere": {append(pair(root("raid1")), sataDisk("sdc", volume("b", "/boot"))), "raid1" + on, 0},
-		"two mirrors": {
-			append(pair(lvm("md0")), memberDisk("sdc", lvm("md1")), memberDisk("sdd", lvm("md1"))),
-			"raid1" + on + " and raid1 on /dev/sdc, /dev/sdd", 0,
+		"raid0":         {devices: pair(root("raid0")), want: "", mirror: 0},
+		"raid1":         {devices: pair(root("raid1")), want: "raid1" + on, mirror: 2},
+		"raid5":         {devices: pair(root("raid5")), want: "raid5" + on, mirror: 0},
+		"raid6":         {devices: pair(root("raid6")), want: "raid6" + on, mirror: 0},
+		"raid10":        {devices: pair(root("raid10")), want: "raid10" + on, mirror: 0},
+		"half a mirror": {devices: pair(root("raid1"))[:1], want: "", mirror: 0},
+		"LVM on md":     {devices: pair(lvm("md0")), want: "raid1" + on, mirror: 2},
+		"mirror of data": {
+			devices: append(pair(stacked("raid1", "md0", "xfs", "/srv")), systemDisk("sdc")),
+			want:    "",
+			mirror:  0,
 		},
-	} {
-		s := surveyOf("", tt.devices...)
-		require.Equal(t, tt.want, s.Redundancy, name)
-		require.Equal(t, tt.mirror, s.Mirror, name)
+		"boot elsewhere": {
+			devices: append(pair(root("raid1")), sataDisk("sdc", volume("b", "/boot"))),
+			want:    "raid1" + on,
+			mirror:  0,
+		},
+		"two mirrors": {
+			devices: append(pair(lvm("md0")), memberDisk("sdc", lvm("md1")), memberDisk("sdd", lvm("md1"))),
+			want:    "raid1" + on + " and raid1 on /dev/sdc, /dev/sdd",
+			mirror:  0,
+		},
+	}
+
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			s := surveyOf("", tt.devices...)
+
+			require.Equal(t, tt.want, s.Redundancy)
+			require.Equal(t, tt.mirror, s.Mirror)
+		})
 	}
 }
 
@@ -144,7 +167,8 @@ func TestStoppedArrayIsListedOnceInAnyOrder(t *testing.T) {
 	a, b := memberDisk("sda", Device{Name: "/dev/md127", Signature: "unreadable"}), memberDisk("sdb")
 	for _, devices := range [][]Device{{a, b}, {b, a}} {
 		s := surveyOf("device /dev/sda1 /dev/sda1 u p1 0xfd\ndevice /dev/sdb1 /dev/sdb1 u p2 0xfd", devices...)
-		require.Equal(t, "wwn-0xsda-part1", namesOf(s))
+
+		require.Equal(t, "wwn-0xsda-part1", dataNames(s))
 		require.True(t, s.Data[0].IsOn([]string{"serial-S-sdb"}))
 	}
 }
@@ -163,8 +187,10 @@ btrfs u/allocation/data/raid1
 		devices = append(devices, sataDisk(name, partition(name+"1", "btrfs", "")))
 		listing += "device /dev/" + name + "1 /dev/" + name + "1 u p 0x83\n"
 	}
+
 	s := surveyOf(listing, devices...)
-	require.Equal(t, "/srv+ wwn-0xsdc-part1", namesOf(s))
+
+	require.Equal(t, "/srv+ wwn-0xsdc-part1", dataNames(s))
 	require.Equal(t, 2, s.Mirror)
 	require.Equal(t, []string{"wwn-0xsda", "wwn-0xsdb"}, listIDs(PredictForInstaller(devices).System))
 }
@@ -176,19 +202,22 @@ key /dev/sdb /dev/sda9 /etc/my key
 key UUID=absent /dev/sda9 /etc/my key
 key /dev/sdb tmpfs /run/key
 `, systemDisk("sda", partition("sda1", "crypto_LUKS", "", volume("var", "/var"))), sataDisk("sdb"))
-	require.Equal(t, "/etc/my key+", namesOf(s))
+
+	require.Equal(t, "/etc/my key+", dataNames(s))
 	require.Equal(t, s.System, s.Data[0].Disks)
 }
 
 func TestBackupCannotKeepEveryMountedFileSystem(t *testing.T) {
 	further := sataDisk("sdb", volume("b", "/srv"), volume("c", "/var"), volume("d", "/var/log"))
-	require.Equal(t, "/srv /srv#2 /var", namesOf(surveyOf("", systemDisk("sda", volume("a", "/srv")), further)))
+	require.Equal(t, "/srv /srv#2 /var", dataNames(surveyOf("", systemDisk("sda", volume("a", "/srv")), further)))
 }
 
 func TestDataOfABootDiskAreErased(t *testing.T) {
 	devices := []Device{systemDisk("sda"), sataDisk("sdb", volume("a", "/boot"), volume("b", ""))}
 	devices[1].WWN, devices[1].Serial = "", ""
+
 	s := surveyOf("mounted /srv /dev/mapper/b / u xfs rw", devices...)
+
 	require.Empty(t, FindMountsOffRoot(devices))
 	require.Equal(t, []string{"/dev/sdb", "wwn-0xsda"}, listIDs(PredictForInstaller(devices).System))
 	require.True(t, s.Data[0].IsOn([]string{"/dev/sdb"}))

@@ -25,19 +25,19 @@ const (
 	statusScript, fenceScript = "ncn.wipe-status", "ncn.wipe-fence"
 
 	// Replies of wipe-status.sh. A later line overrides an earlier one.
-	planned  = "xname x\nuuid u\nboot b\n"
-	absent   = planned + "absent\n"
-	dead     = planned + "erasing\n"
-	erasing  = dead + "alive\n"
-	done     = dead + "done\n"
-	rebooted = absent + "boot other\n"
-	stranger = done + "uuid other\n"
+	planned      = "xname x\nuuid u\nboot b\n"
+	absent       = planned + "absent\n"
+	dead         = planned + "erasing\n"
+	erasing      = dead + "alive\n"
+	done         = dead + "done\n"
+	rebooted     = absent + "boot other\n"
+	otherMachine = done + "uuid other\n"
 )
 
 // replies has the outputs and errors of each script, in order. The last one repeats.
 type replies map[string][]any
 
-// node is the worker of listing. By default, its wipe starts and is done.
+// node is a worker with the disks in the constant listing. By default, its wipe succeeds.
 type node struct {
 	Wiper
 	run    stub.Run
@@ -51,6 +51,7 @@ func newNode(t *testing.T, changes replies) *node {
 	all := replies{disksScript: {listing}, startScript: {"started"}, statusScript: {done}, fenceScript: {""}}
 	maps.Copy(all, changes)
 	n := &node{calls: map[string]int{}, onCall: func() {}}
+
 	exec := func(cmd lifecycle.Command) (string, error) {
 		n.onCall()
 		if cmd.Stdin != nil {
@@ -64,11 +65,13 @@ func newNode(t *testing.T, changes replies) *node {
 		err, _ := reply.(error)
 		return out, err
 	}
+
 	n.Machine = machine.Machine{
 		Node: lifecycle.Node{XName: "x", Role: lifecycle.Worker}, UUID: "u", BootID: "b", IdentityFile: "/id",
 		Exec: stub.Runner(exec),
 	}
 	n.Layout = workerLayout()
+
 	devices, err := parseDisks([]byte(listing))
 	require.NoError(t, err)
 	n.Selection, err = SelectForWipe(devices, lifecycle.Worker, n.Layout)
@@ -84,7 +87,7 @@ func runInBubble(t *testing.T, name string, test func(*testing.T)) {
 }
 
 func TestWipeStartsOnlyOnThePlannedDisks(t *testing.T) {
-	for name, tt := range map[string]struct {
+	tests := map[string]struct {
 		disks any
 		want  error
 	}{
@@ -92,17 +95,24 @@ func TestWipeStartsOnlyOnThePlannedDisks(t *testing.T) {
 		"replaced disk":    {listingWith("eui.0025385", "eui.other"), refused},
 		"new foreign disk": {listingWith(`"usb"`, `"fc"`), refused},
 		"no listing":       {unreachable, unreachable},
-	} {
-		n := newNode(t, replies{disksScript: {tt.disks}})
-		require.ErrorIs(t, n.CheckDisksUnchanged(t.Context()), tt.want, name)
-		require.ErrorIs(t, n.WipeStep(nil).Do(t.Context()), tt.want, name)
-		require.Equal(t, tt.want == nil, n.calls[startScript] > 0, name)
+	}
+
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			n := newNode(t, replies{disksScript: {tt.disks}})
+
+			require.ErrorIs(t, n.CheckDisksUnchanged(t.Context()), tt.want)
+			require.ErrorIs(t, n.WipeStep(nil).Do(t.Context()), tt.want)
+			require.Equal(t, tt.want == nil, n.calls[startScript] > 0)
+		})
 	}
 }
 
 func TestWipeNeedsTheLeaseBeforeAndAfterTheListing(t *testing.T) {
 	n := newNode(t, nil)
 	n.onCall = func() { n.run.LeaseErr = lifecycle.Conflict }
+
+	// The first attempt loses the lease during the listing, and the second one starts without it.
 	for range 2 {
 		require.ErrorIs(t, n.WipeStep(nil).Do(n.run.Context(t.Context())), lifecycle.Conflict)
 		require.Equal(t, map[string]int{disksScript: 1}, n.calls)
@@ -112,11 +122,15 @@ func TestWipeNeedsTheLeaseBeforeAndAfterTheListing(t *testing.T) {
 func TestWipeUsesTheCurrentNamesOfDisks(t *testing.T) {
 	renamed := listingWith("nvme0n1", "nvme7n1", "sda", "sdz")
 	for erasesTables, tables := range map[bool]string{false: "", true: "table /dev/sdz\n"} {
-		n := newNode(t, replies{disksScript: {renamed}})
-		n.ErasesTables = erasesTables
-		require.NoError(t, n.WipeStep(nil).Do(t.Context()))
-		require.Equal(t, "xname x\nidentity /id\nuuid u\nboot b\numount /var/lib/containerd\ngroup metal-vg0\n"+
-			fmt.Sprintf("%sdisk /dev/nvme7n1\ndigest %x\n", tables, sha256.Sum256([]byte(renamed))), n.input)
+		t.Run(fmt.Sprint("ErasesTables=", erasesTables), func(t *testing.T) {
+			n := newNode(t, replies{disksScript: {renamed}})
+			n.ErasesTables = erasesTables
+
+			require.NoError(t, n.WipeStep(nil).Do(t.Context()))
+
+			require.Equal(t, "xname x\nidentity /id\nuuid u\nboot b\numount /var/lib/containerd\ngroup metal-vg0\n"+
+				fmt.Sprintf("%sdisk /dev/nvme7n1\ndigest %x\n", tables, sha256.Sum256([]byte(renamed))), n.input)
+		})
 	}
 }
 
@@ -136,7 +150,7 @@ func TestWipeStepKeepsItsChecksAndIsNotRepeated(t *testing.T) {
 
 func TestOutcomesOfAWipe(t *testing.T) {
 	polls := func(list ...any) replies { return replies{statusScript: list} }
-	for _, tt := range []struct {
+	tests := []struct {
 		name    string
 		replies replies
 		want    lifecycle.Kind
@@ -147,23 +161,27 @@ func TestOutcomesOfAWipe(t *testing.T) {
 		{"odd response", replies{startScript: {"oops"}}, unknown},
 		{"not started", replies{startScript: {unreachable}}, unreachable},
 		{"refused", polls(planned + "refused\n"), refused},
-		{"refused by another machine", polls(stranger + "refused\n"), refused},
+		{"refused by another machine", polls(otherMachine + "refused\n"), refused},
 		{"failed", polls(dead + "failed\n"), lifecycle.Internal},
 		{"rebooted", polls(rebooted), unknown},
 		{"process not yet visible", polls(dead, erasing, dead, done), ""},
 		{"process died", polls(dead), unknown},
-		{"another UUID", polls(stranger), unknown},
+		{"another UUID", polls(otherMachine), unknown},
 		{"another xname", polls(done + "xname other\n"), unknown},
 		{"another host key", polls(lifecycle.Denied), unknown},
-		{"brief strangers", polls(lifecycle.Denied, erasing, stranger, done), ""},
+		{"brief strangers", polls(lifecycle.Denied, erasing, otherMachine, done), ""},
 		{"no xname", polls(done + "xname\n"), lifecycle.Timeout},
 		{"no UUID", polls(done + "uuid\n"), lifecycle.Timeout},
-		{"stranger after an outage", polls(unknown, unknown, stranger, done), ""},
-	} {
+		{"stranger after an outage", polls(unknown, unknown, otherMachine, done), ""},
+	}
+
+	for _, tt := range tests {
 		runInBubble(t, tt.name, func(t *testing.T) {
 			n := newNode(t, tt.replies)
 			n.Machine.SitePollInterval = 10 * time.Second
+
 			err := n.WipeStep(nil).Do(t.Context())
+
 			require.Equal(t, tt.want, lifecycle.KindOf(err), "%v", err)
 		})
 	}
@@ -177,7 +195,8 @@ func TestWipeIsFoundInsteadOfRepeated(t *testing.T) {
 	fence := func(list ...any) replies { return replies{statusScript: {absent}, fenceScript: list} }
 	afterReboot := func(disks any) replies { return replies{statusScript: {rebooted}, disksScript: {disks}} }
 	const bare = `{"blockdevices":[{"name":"a","wwn":"eui.0025385"}]}` + "\nsignature a"
-	for _, tt := range []struct {
+
+	tests := []struct {
 		name    string
 		run     stub.Run
 		role    lifecycle.Role
@@ -190,7 +209,7 @@ func TestWipeIsFoundInsteadOfRepeated(t *testing.T) {
 		{name: "not begun", run: resumed, replies: polls(absent, done)},
 		{name: "done", run: interrupted, role: lifecycle.Storage, isWiped: true},
 		{name: "failed", replies: polls(dead + "failed\n"), want: lifecycle.Internal},
-		{name: "another machine", replies: polls(stranger, stranger, done), want: lifecycle.Conflict},
+		{name: "another machine", replies: polls(otherMachine, otherMachine, done), want: lifecycle.Conflict},
 		{name: "start in transit", run: begun, replies: polls(absent, done), isWiped: true},
 		{name: "start lost", run: begun, replies: polls(absent)},
 		{name: "start of an earlier owner lost", run: interrupted, replies: fence(""), fences: 1},
@@ -202,11 +221,15 @@ func TestWipeIsFoundInsteadOfRepeated(t *testing.T) {
 		{name: "rebooted without the disk", replies: afterReboot("{}"), want: refused},
 		{name: "rebooted without a listing", replies: afterReboot(unreachable), want: unreachable},
 		{name: "rebooted storage node", role: lifecycle.Storage, replies: afterReboot(bare), want: refused},
-	} {
+	}
+
+	for _, tt := range tests {
 		runInBubble(t, tt.name, func(t *testing.T) {
 			n := newNode(t, tt.replies)
 			n.Machine.Node.Role = tt.role
+
 			isWiped, err := n.WipeStep(nil).Done(tt.run.Context(t.Context()))
+
 			require.ErrorIs(t, err, tt.want)
 			require.Equal(t, tt.isWiped, isWiped)
 			require.Equal(t, tt.fences, n.calls[fenceScript])
@@ -215,18 +238,32 @@ func TestWipeIsFoundInsteadOfRepeated(t *testing.T) {
 }
 
 func TestWipeMayHaveErased(t *testing.T) {
-	for status, want := range map[any]bool{
-		absent: false, planned + "refused\n": false, planned + "failed\n": false,
-		dead + "failed\n": true, planned + "alive\n": true, rebooted: true, unreachable: true,
-	} {
-		require.Equal(t, want, newNode(t, replies{statusScript: {status}}).MayHaveErased(t.Context()), "%q", status)
+	tests := map[string]struct {
+		status any
+		want   bool
+	}{
+		"not started":           {status: absent},
+		"refused":               {status: planned + "refused\n"},
+		"failed before erasing": {status: planned + "failed\n"},
+		"failed while erasing":  {status: dead + "failed\n", want: true},
+		"still running":         {status: planned + "alive\n", want: true},
+		"rebooted":              {status: rebooted, want: true},
+		"unreachable":           {status: unreachable, want: true},
+	}
+
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			n := newNode(t, replies{statusScript: {tt.status}})
+
+			require.Equal(t, tt.want, n.MayHaveErased(t.Context()))
+		})
 	}
 }
 
 func TestCheckNoDiskAdded(t *testing.T) {
 	const mirror = `{"blockdevices":[{"name":"a","type":"disk","size":1,"wwn":"a","mountpoint":"/"},
 		{"name":"b","type":"disk","size":1,"wwn":"b","mountpoint":"/"}]}` + "\nsignature a\nsignature b"
-	for _, tt := range []struct {
+	tests := []struct {
 		name    string
 		role    lifecycle.Role
 		disks   any
@@ -242,12 +279,15 @@ func TestCheckNoDiskAdded(t *testing.T) {
 		{name: "another host key", disks: lifecycle.Denied, want: lifecycle.Denied},
 		{name: "unreachable", disks: unreachable},
 		{name: "the step times out first", disks: unreachable, elapsed: 59 * time.Minute, want: lifecycle.Timeout},
-	} {
+	}
+
+	for _, tt := range tests {
 		runInBubble(t, tt.name, func(t *testing.T) {
 			n := newNode(t, replies{disksScript: {unreachable, tt.disks}})
 			n.Machine.Node.Role = tt.role
 			ctx, cancel := context.WithTimeout(n.run.Context(t.Context()), time.Hour-tt.elapsed)
 			defer cancel()
+
 			require.ErrorIs(t, n.CheckNoDiskAdded(ctx), tt.want)
 			require.Equal(t, tt.name == "unreachable", n.run.Message != "")
 		})
