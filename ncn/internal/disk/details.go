@@ -62,6 +62,7 @@ func parseDetails(listing string) detailListing {
 		devices: map[string]details{}, counts: map[string][]string{}, volumes: map[string][]logicalVolume{},
 		btrfs: map[string]string{}, profiles: map[string]string{}, keys: map[string][]keyFile{},
 	}
+
 	for line := range strings.Lines(listing) {
 		switch f := splitEscaped(line); {
 		case f[0] == "device" && len(f) == 6:

@@ -29,16 +29,19 @@ func listLayers(disks []*Device) (all []*layer) {
 			byKey[d.layerKey()] = l
 			all = append(all, l)
 		}
+
 		l.name = min(l.name, name)
 		l.disks = appendNew(l.disks, disk)
 		l.keys = appendNew(l.keys, d.keys...)
 		if parent != nil {
 			l.parents = appendNew(l.parents, parent)
 		}
+
 		for i := range d.Children {
 			visit(&d.Children[i], disk, l, name)
 		}
 	}
+
 	for _, d := range disks {
 		visit(d, d, nil, "")
 	}

@@ -261,6 +261,7 @@ func MountSteps(m machine.Machine, mounts []Mount, dispensable []string) []lifec
 	if len(mounts) == 0 {
 		return nil
 	}
+
 	targets := strings.Join(Targets(mounts), ", ")
 	return []lifecycle.Step{
 		{
@@ -282,6 +283,7 @@ func MountSteps(m machine.Machine, mounts []Mount, dispensable []string) []lifec
 						return lifecycle.WrapOption(refusal, "Consent.Accept["+MountLoss+":"+mount.Target+"]")
 					}
 				}
+
 				if len(missing) > 0 {
 					lifecycle.SetStepMessage(ctx, "not mounted (loss accepted): "+strings.Join(Targets(missing), ", "))
 				}

@@ -492,7 +492,7 @@ func (s Selection) checkUnchanged(now Selection) error {
 		}
 		return list
 	}
-	for _, c := range []struct {
+	comparisons := []struct {
 		what     string
 		was, now []string
 	}{
@@ -504,7 +504,9 @@ func (s Selection) checkUnchanged(now Selection) error {
 		{"array", s.Arrays, now.Arrays},
 		{"LUKS container", s.Crypts, now.Crypts},
 		{"USB stick", s.Media, now.Media},
-	} {
+	}
+
+	for _, c := range comparisons {
 		for _, v := range c.now {
 			if !slices.Contains(c.was, v) {
 				return newRefusal("the %s %s appeared since the plan was made; make a new plan", c.what, v)

@@ -92,6 +92,7 @@ func (l *layer) listContent() []Content {
 	mounts := slices.DeleteFunc(l.listMounts(), Mount.isTransient)
 	whole := slices.DeleteFunc(slices.Clone(mounts), func(m Mount) bool { return m.root != "/" })
 	mixed := slices.IndexFunc(mounts, Mount.HasStateAndData)
+
 	switch data := slices.IndexFunc(whole, Mount.IsData); {
 	case l.isRoot():
 		return l.listSubvolumes(mounts)
@@ -108,6 +109,7 @@ func (l *layer) listContent() []Content {
 		c.Path = ""
 		return []Content{c}
 	}
+
 	if noun := l.describeUnmounted(); noun != "" {
 		return []Content{l.newContent(noun)}
 	}
@@ -150,6 +152,7 @@ func (d *Device) describeUnmounted() string {
 	isRaw := slices.Contains([]string{"", "gpt", "dos", "gpt dos", "PMBR"}, d.Signature)
 	isWholeDisk := d.Type == "disk" || d.Type == "mpath"
 	mounts := d.listMounts()
+
 	switch {
 	case len(mounts) > 0:
 		return "file system at " + mounts[0].Target

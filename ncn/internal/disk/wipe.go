@@ -182,10 +182,12 @@ func (w Wiper) wrapAsUnknownOutcome(err error) error {
 func (w Wiper) buildScriptInput(digest string, targets []Disk) string {
 	var b strings.Builder
 	line := func(tag, value string) { fmt.Fprintf(&b, "%s %s\n", tag, value) }
+
 	line("xname", w.Machine.Node.XName)
 	line("identity", w.Machine.IdentityFile)
 	line("uuid", w.Machine.UUID)
 	line("boot", w.Machine.BootID)
+
 	for _, unit := range w.Layout.Services {
 		line("service", unit)
 	}
@@ -204,6 +206,7 @@ func (w Wiper) buildScriptInput(digest string, targets []Disk) string {
 	for _, v := range w.Selection.Media {
 		line("medium", v)
 	}
+
 	if w.ErasesTables {
 		for _, d := range w.Selection.System {
 			line("table", d.Name)
@@ -212,6 +215,7 @@ func (w Wiper) buildScriptInput(digest string, targets []Disk) string {
 	for _, d := range targets {
 		line("disk", d.Name)
 	}
+
 	// The digest must come last. The node rejects input without it, so truncated input erases
 	// nothing.
 	line("digest", digest)
@@ -220,13 +224,15 @@ func (w Wiper) buildScriptInput(digest string, targets []Disk) string {
 
 // waitForCompletion waits until the wipe has ended and returns its error.
 func (w Wiper) waitForCompletion(ctx context.Context, token string) error {
-	wasDead, poll := false, w.statusPoller(token)
+	poll := w.statusPoller(token)
+	wasDead := false
 	return lifecycle.Wait(ctx, "the wipe on "+w.Machine.Node.Name, cmp.Or(w.Machine.SitePollInterval, time.Second),
 		wipeTimeout, func(ctx context.Context) (bool, string, error) {
 			status, err := poll(ctx)
 			if err != nil {
 				return false, "", err
 			}
+
 			switch {
 			case status.state == "done":
 				return true, "", nil
@@ -243,6 +249,7 @@ func (w Wiper) waitForCompletion(ctx context.Context, token string) error {
 				return false, "", lifecycle.Unknown.Errorf("the wipe process died: %s; see %s on the node",
 					status.detail, "/run/lifecycle/wipe/"+token)
 			}
+
 			// A process that has just started may not be visible yet, so it must be missing twice.
 			wasDead = !status.alive
 			return false, status.detail, nil
