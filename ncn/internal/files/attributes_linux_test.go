@@ -28,8 +28,9 @@ const (
 func backUpWithAttribute(t *testing.T, box toolbox, file, name, value string) (tree, Backup) {
 	t.Helper()
 	if os.Geteuid() != 0 {
-		t.Skip("SKIPPED attributes in a real shell: the scripts are root's")
+		t.Skip("SKIPPED attributes in a real shell: the scripts need root")
 	}
+
 	tr := tree{t.TempDir()}
 	for _, entry := range []string{"data/", "data/file", oddFile} {
 		tr.putEntry(t, entry, "x", 0o700, 0)
@@ -40,6 +41,7 @@ func backUpWithAttribute(t *testing.T, box toolbox, file, name, value string) (t
 		t.Skipf("SKIPPED %s: %v", name, err)
 	}
 	require.NoError(t, err)
+
 	prefix := backup.Prefix("n1", time.Now(), "run-1")
 	b := Backup{
 		Disposable: []string{"/"}, // the scan would read this machine's disk
@@ -56,16 +58,21 @@ func backUpWithAttribute(t *testing.T, box toolbox, file, name, value string) (t
 
 func TestAttributesAreNotErasedUnasked(t *testing.T) {
 	box := listToolboxes(t)[0]
-	for _, tt := range []struct{ file, name, value, want string }{
+	tests := []struct{ file, name, value, want string }{
 		{"data/file", "system.posix_acl_access", testACL, "has an ACL"},
 		{"data", "system.posix_acl_default", testACL, "has an ACL"},
 		{oddFile, "security.capability", testCapability, "has file capabilities"},
 		{"data/file", "user.swift.metadata", "", `has the extended attribute "user.swift.metadata"`},
-	} {
+	}
+
+	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			tr, b := backUpWithAttribute(t, box, tt.file, tt.name, tt.value)
+			// Neither a mere prefix of the path nor another link to the file counts as consent.
 			b.MayLoseAttributes = []string{tr.pathOf("dat"), tr.pathOf("data/hard")}
+
 			err := b.CheckReadableAndCurrent(t.Context())
+
 			require.ErrorIs(t, err, lifecycle.Precondition)
 			require.ErrorContains(t, err, tr.pathOf(tt.file)+" "+tt.want)
 			require.ErrorContains(t, err, "(loss ID: attributes:"+tr.dir+")")
@@ -89,6 +96,7 @@ func TestAttributesOfTheSystemAreNoLoss(t *testing.T) {
   x: 31 security.selinux
   x: 1 trusted.overlay.opaque
 `))
+
 	require.NoError(t, syscall.Setxattr(tr.pathOf("data/file"), "user.later", nil, 0))
 	require.ErrorIs(t, b.CheckReadableAndCurrent(t.Context()), lifecycle.Precondition)
 }
@@ -102,9 +110,11 @@ func TestFailedListingOfAttributesIsARefusal(t *testing.T) {
 		bin.putEntry(t, "tar", "#!/bin/sh\n[ $1 = --version ] || exit "+status+"\necho "+version+"\n", 0o700, 0)
 		return b.CheckReadableAndCurrent(t.Context())
 	}
+
 	require.NoError(t, check("busybox", "2"))
 	require.NoError(t, check("GNU", "1"), "a file has changed meanwhile")
 	require.ErrorIs(t, check("GNU", "2"), lifecycle.Precondition)
+
 	b.MayLoseAttributes = []string{tr.dir}
 	require.NoError(t, check("GNU", "2"))
 }

@@ -27,17 +27,17 @@ func TestEveryShellRestoresUnusualFiles(t *testing.T) {
 			r.putEntry(t, "ssh/Icon\r", "macOS", 0o600, 0)
 			r.putEntry(t, "ssh/tool", "set-ID", 0o6755, 7)
 			require.NoError(t, syscall.Mkfifo(r.pathOf("ssh/pipe"), 0o600))
-			was, _ := r.snapshotTree(t)
+			saved, _ := r.snapshotTree(t)
 			require.NoError(t, backup.Remove(t.Context(), r.backup.Store, r.backup.Prefix))
 			r.backUp(t)
 			for _, name := range []string{"caf\xe9", "Icon\r", "tool", "pipe"} {
 				require.NoError(t, os.Remove(r.pathOf("ssh/"+name)))
 			}
 
-			require.NoError(t, r.runRestore(t.Context(), r.newRunner(0)))
+			require.NoError(t, r.runRestore(t.Context(), r.newRunner()))
 
-			is, _ := r.snapshotTree(t)
-			require.Equal(t, was, is)
+			got, _ := r.snapshotTree(t)
+			require.Equal(t, saved, got)
 		})
 	}
 }

@@ -80,13 +80,15 @@ func requireNoBackup(t *testing.T, b Backup) {
 }
 
 func TestOnlyAScheduledBackupToleratesChangesAndOnlyInDirectoriesInUse(t *testing.T) {
-	for name, change := range map[string]func(tree) error{
+	tests := map[string]func(tree) error{
 		"file grows":         func(tr tree) error { return os.Truncate(tr.pathOf(busyDir+"/large"), 5<<20) },
 		"file shrinks":       func(tr tree) error { return os.Truncate(tr.pathOf(busyDir+"/large"), 1) },
 		"file appears":       func(tr tree) error { return os.WriteFile(tr.pathOf(busyDir+"/new"), nil, 0o600) },
 		"file vanishes":      func(tr tree) error { return os.Remove(tr.pathOf(busyDir + "/small")) },
 		"directory vanishes": func(tr tree) error { return os.Remove(tr.pathOf(busyDir + "/sub")) },
-	} {
+	}
+
+	for name, change := range tests {
 		// Tar notices that a directory has changed by its time stamp, which is coarse.
 		changeVisibly := func(tr tree) error {
 			if err := change(tr); err != nil {
@@ -126,11 +128,13 @@ func TestOnlyAScheduledBackupToleratesChangesAndOnlyInDirectoriesInUse(t *testin
 
 func TestBackupFailsIfTarMayHaveHadAnotherProblem(t *testing.T) {
 	const changed = "tar: srv/db/f: file changed as we read it\n"
-	for name, exit := range map[string]lifecycle.ExitError{
+	tests := map[string]lifecycle.ExitError{
 		"fatal status":    {Status: 2, Stderr: changed},
 		"read error":      {Status: 1, Stderr: changed + "tar: srv/db/g: Read error at byte 0\n"},
 		"dropped message": {Status: 1, Stderr: strings.Repeat(changed, 2000)},
-	} {
+	}
+
+	for name, exit := range tests {
 		t.Run(name, func(t *testing.T) {
 			require.Empty(t, parseChangedFiles(fmt.Errorf("%w", &exit)))
 		})

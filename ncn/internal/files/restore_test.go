@@ -31,10 +31,10 @@ import (
 
 // shellRunner runs commands in a shell of this machine, as the SSH server of a node does.
 type shellRunner struct {
-	shell []string
-	path  string // PATH; "" is that of the test
-	kill  int    // kills the shell after so many bytes of a restore's standard input; 0: never
-	end   int    // ends a restore's standard input after so many bytes; 0: where it ends
+	shell      []string
+	path       string // PATH; "" is that of the test
+	killAfter  int    // if set, the shell is killed after this many bytes of a restore's input
+	truncateAt int    // if set, a restore's input is truncated to this many bytes
 }
 
 var errKilledShell = errors.New("the shell was killed")
@@ -50,6 +50,7 @@ func (r shellRunner) Run(ctx context.Context, _ lifecycle.Node, c lifecycle.Comm
 	if c.Stdout != nil {
 		cmd.Stdout = c.Stdout
 	}
+
 	stdin, err := cmd.StdinPipe()
 	if err != nil {
 		return lifecycle.Result{}, err
@@ -57,25 +58,16 @@ func (r shellRunner) Run(ctx context.Context, _ lifecycle.Node, c lifecycle.Comm
 	if err := cmd.Start(); err != nil {
 		return lifecycle.Result{}, err
 	}
-	var args strings.Builder
-	for _, a := range c.Args {
-		args.WriteString(a + "\n")
-	}
-	in := io.Reader(strings.NewReader(args.String()))
-	if c.Stdin != nil {
-		in = io.MultiReader(in, c.Stdin)
-	}
-	if limit := max(r.kill, r.end); limit > 0 && c.Name == "ncn.restore" {
-		in = io.LimitReader(in, int64(limit))
-	}
-	n, sent := io.Copy(stdin, in)
-	killed := r.kill > 0 && n == int64(r.kill)
+
+	n, sendErr := io.Copy(stdin, r.inputOf(c))
+	killed := r.killAfter > 0 && n == int64(r.killAfter)
 	if killed {
-		// it is somewhere, or has come to the end of its input
+		// The random delay varies how much of its input the script has processed.
 		time.Sleep(time.Duration(rand.IntN(3000)) * time.Microsecond)
 		_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL)
 	}
 	_ = stdin.Close()
+
 	err = cmd.Wait()
 	var exit *exec.ExitError
 	switch {
@@ -83,10 +75,27 @@ func (r shellRunner) Run(ctx context.Context, _ lifecycle.Node, c lifecycle.Comm
 		err = errKilledShell
 	case errors.As(err, &exit):
 		err = &lifecycle.ExitError{Command: c.Name, Status: exit.ExitCode(), Stderr: stderr.String()}
-	case err == nil && !errors.Is(sent, syscall.EPIPE):
-		err = sent
+	case err == nil && !errors.Is(sendErr, syscall.EPIPE):
+		err = sendErr
 	}
 	return lifecycle.Result{Stdout: stdout.Bytes(), Stderr: stderr.Bytes()}, err
+}
+
+// inputOf returns the command's arguments, one per line, followed by its standard input.
+func (r shellRunner) inputOf(c lifecycle.Command) io.Reader {
+	var args strings.Builder
+	for _, a := range c.Args {
+		args.WriteString(a + "\n")
+	}
+
+	in := io.Reader(strings.NewReader(args.String()))
+	if c.Stdin != nil {
+		in = io.MultiReader(in, c.Stdin)
+	}
+	if limit := max(r.killAfter, r.truncateAt); limit > 0 && c.Name == "ncn.restore" {
+		in = io.LimitReader(in, int64(limit))
+	}
+	return in
 }
 
 func (shellRunner) SetHostKeys(context.Context, lifecycle.Node, []string) error { return nil }
@@ -102,7 +111,7 @@ type toolbox struct {
 // listToolboxes returns the toolboxes of this machine: its own programs, and busybox.
 func listToolboxes(t *testing.T) []toolbox {
 	t.Helper()
-	all := []toolbox{{"sh", []string{"/bin/sh"}, ""}}
+	all := []toolbox{{name: "sh", shell: []string{"/bin/sh"}}}
 	if busybox, err := exec.LookPath("busybox"); err == nil {
 		bin := t.TempDir()
 		out, err := exec.CommandContext(t.Context(), busybox, "--install", "-s", bin).CombinedOutput()
@@ -132,6 +141,7 @@ func (tr tree) putEntry(t *testing.T, name, content string, mode uint32, owner i
 	default:
 		require.NoError(t, os.WriteFile(at, []byte(content), 0o600))
 	}
+
 	require.NoError(t, os.Lchown(at, owner, owner))
 	if !link {
 		require.NoError(t, syscall.Chmod(at, mode))
@@ -140,12 +150,12 @@ func (tr tree) putEntry(t *testing.T, name, content string, mode uint32, owner i
 	}
 }
 
-// state is what is known of a path, by its name.
+// state maps each path to a description of its mode, owner and content.
 type state map[string]string
 
-// snapshotTree describes everything in the tree but the directories in which a restore unpacks,
-// which only their owner may enter.
-func (tr tree) snapshotTree(t *testing.T) (all state, left int) {
+// snapshotTree describes the tree. The staging directories of a restore are only counted, and must
+// be private to their owner.
+func (tr tree) snapshotTree(t *testing.T) (all state, stagingDirs int) {
 	t.Helper()
 	all = state{}
 	require.NoError(t, filepath.WalkDir(tr.dir, func(name string, d fs.DirEntry, err error) error {
@@ -157,10 +167,11 @@ func (tr tree) snapshotTree(t *testing.T) (all state, left int) {
 			return err
 		}
 		if strings.HasPrefix(d.Name(), ".lifecycle-restore-") {
-			left++
+			stagingDirs++
 			require.Equal(t, fs.FileMode(0o700), info.Mode().Perm())
 			return fs.SkipDir
 		}
+
 		stat, _ := info.Sys().(*syscall.Stat_t)
 		text := fmt.Sprintf("%o %d:%d", stat.Mode, stat.Uid, stat.Gid)
 		switch {
@@ -177,27 +188,29 @@ func (tr tree) snapshotTree(t *testing.T) (all state, left int) {
 			}
 			text += " -> " + target
 		}
+
 		rel, _ := filepath.Rel(tr.dir, name)
 		all[rel] = text
 		return nil
 	}))
-	return all, left
+	return all, stagingDirs
 }
 
 // restoreFixture is a backup of a tree, for a restore with the real scripts.
 type restoreFixture struct {
 	tree
-	backup   Backup
-	box      toolbox
-	was, now state // as it was backed up, and as it is before the restore
-	damage   func(t *testing.T)
+	backup  Backup
+	box     toolbox
+	saved   state // what the backup has
+	damaged state // what the tree has before the restore
 }
 
 func newRestoreFixture(t *testing.T, box toolbox) *restoreFixture {
 	t.Helper()
 	if os.Geteuid() != 0 {
-		t.Skip("SKIPPED a restore in a real shell: the scripts are root's")
+		t.Skip("SKIPPED a restore in a real shell: the scripts need root")
 	}
+
 	dir, err := os.MkdirTemp("/dev/shm", "lifecycle-") // in memory: the script waits until all is on the disk
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, os.RemoveAll(dir)) })
@@ -236,38 +249,42 @@ func newRestoreFixture(t *testing.T, box toolbox) *restoreFixture {
 		tr.putEntry(t, f.name, f.content, f.mode, f.owner)
 	}
 	require.NoError(t, os.Link(tr.pathOf("ssh/config"), tr.pathOf("ssh/hard")))
-	was, _ := tr.snapshotTree(t)
+	saved, _ := tr.snapshotTree(t)
 
 	node := lifecycle.Node{Name: "ncn-w001", XName: "x3000c0s7b0n0"}
 	created := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	prefix := backup.Prefix(node.Name, created, "run-1")
-	r := &restoreFixture{tree: tr, box: box, was: was}
+	r := &restoreFixture{tree: tr, box: box, saved: saved}
 	r.backup = Backup{
-		Machine: machine.Machine{Node: node, Exec: r.newRunner(0)},
+		Machine: machine.Machine{Node: node, Exec: r.newRunner()},
 		Store:   dirstore.New(dirstore.Config{Dir: t.TempDir()}), Prefix: prefix,
 		Options: []backup.Option{backup.AllowLinksTo(tr.pathOf("ssh"))},
 	}
 	r.backUp(t)
 
-	r.damage = func(t *testing.T) {
-		t.Helper()
-		entries, err := os.ReadDir(tr.dir)
-		require.NoError(t, err)
-		for _, e := range entries {
-			require.NoError(t, os.RemoveAll(tr.pathOf(e.Name())))
-		}
-		tr.putEntry(t, "ssh/", "", 0o755, 7)
-		tr.putEntry(t, "ssh/authorized_keys", strings.Repeat("ssh-ed25519 OLD admin\n", 300), 0o600, 0)
-		tr.putEntry(t, "ssh/config", "other", 0o600, 0)
-		tr.putEntry(t, "ssh/was a link ", "a file", 0o600, 0)
-		tr.putEntry(t, "ssh/above", "a file", 0o600, 0)
-		tr.putEntry(t, "ssh/came later", "stays", 0o600, 0)
-		tr.putEntry(t, "ceph/", "", 0o700, 0)
-		tr.putEntry(t, "ceph/osd/", "", 0o2755, 167)
-		tr.putEntry(t, "was a link to a directory", "-> ssh", 0o777, 0)
-		r.now, _ = tr.snapshotTree(t)
-	}
 	return r
+}
+
+// damage replaces the tree with one that has missing, changed and additional entries.
+func (r *restoreFixture) damage(t *testing.T) {
+	t.Helper()
+	tr := r.tree
+	entries, err := os.ReadDir(tr.dir)
+	require.NoError(t, err)
+	for _, e := range entries {
+		require.NoError(t, os.RemoveAll(tr.pathOf(e.Name())))
+	}
+
+	tr.putEntry(t, "ssh/", "", 0o755, 7)
+	tr.putEntry(t, "ssh/authorized_keys", strings.Repeat("ssh-ed25519 OLD admin\n", 300), 0o600, 0)
+	tr.putEntry(t, "ssh/config", "other", 0o600, 0)
+	tr.putEntry(t, "ssh/was a link ", "a file", 0o600, 0)
+	tr.putEntry(t, "ssh/above", "a file", 0o600, 0)
+	tr.putEntry(t, "ssh/came later", "stays", 0o600, 0)
+	tr.putEntry(t, "ceph/", "", 0o700, 0)
+	tr.putEntry(t, "ceph/osd/", "", 0o2755, 167)
+	tr.putEntry(t, "was a link to a directory", "-> ssh", 0o777, 0)
+	r.damaged, _ = tr.snapshotTree(t)
 }
 
 func (r *restoreFixture) backUp(t *testing.T) {
@@ -282,8 +299,8 @@ func (r *restoreFixture) backUp(t *testing.T) {
 	require.NoError(t, err)
 }
 
-func (r *restoreFixture) newRunner(kill int) shellRunner {
-	return shellRunner{r.box.shell, r.box.path, kill, 0}
+func (r *restoreFixture) newRunner() shellRunner {
+	return shellRunner{shell: r.box.shell, path: r.box.path}
 }
 
 func (r *restoreFixture) runRestore(ctx context.Context, runner lifecycle.Runner) error {
@@ -293,26 +310,27 @@ func (r *restoreFixture) runRestore(ctx context.Context, runner lifecycle.Runner
 	return b.restoreArchive(ctx, nil, func(context.Context, backup.Manifest) error { return nil })
 }
 
-// requireOldOrNew fails when something is neither as it was before the restore nor as it is after
-// it. A directory that gets another mode and another owner may meanwhile have fewer permissions
-// than before and after.
+// requireOldOrNew requires each entry to be either untouched or fully restored. While its mode and
+// owner change, a directory may have fewer permissions than in both states.
 func (r *restoreFixture) requireOldOrNew(t *testing.T, where string) {
 	t.Helper()
-	is, _ := r.snapshotTree(t)
-	for name := range r.now {
-		if _, there := is[name]; !there {
+	got, _ := r.snapshotTree(t)
+	for name := range r.damaged {
+		if _, there := got[name]; !there {
 			require.Contains(t, []string{"was a link to a directory", "ssh/above"}, name, "%s: it is gone", where)
 		}
 	}
-	for name, text := range is {
-		old, wanted := r.now[name], r.was[name]
+
+	for name, text := range got {
+		old, wanted := r.damaged[name], r.saved[name]
 		if text == old || text == wanted {
 			continue
 		}
 		mode, dir := parsePermissions(text)
 		before, _ := parsePermissions(old)
 		after, _ := parsePermissions(wanted)
-		require.True(t, dir && old != "" && wanted != "" && mode&^before == 0 && mode&^after == 0,
+		isRestricted := mode&^before == 0 && mode&^after == 0
+		require.True(t, dir && old != "" && wanted != "" && isRestricted,
 			"%s: %s is neither the old nor the new one:\n%s\nold: %s\nnew: %s", where, name, text, old, wanted)
 	}
 }
@@ -323,14 +341,16 @@ func parsePermissions(text string) (mode uint64, dir bool) {
 	return all & 0o777, all&0o170000 == 0o040000
 }
 
-// requireRestored fails when a restore has not ended as it should, or has left something.
+// requireRestored requires the saved files, the file that was added later, and no staging
+// directory.
 func (r *restoreFixture) requireRestored(t *testing.T, where string) {
 	t.Helper()
-	is, left := r.snapshotTree(t)
-	require.Zero(t, left, "%s: directories of a restore", where)
-	want := maps.Clone(r.was)
-	want["ssh/came later"] = r.now["ssh/came later"]
-	require.Empty(t, cmp.Diff(want, is), where)
+	got, stagingDirs := r.snapshotTree(t)
+	require.Zero(t, stagingDirs, "%s: directories of a restore", where)
+	want := maps.Clone(r.saved)
+	want["ssh/came later"] = r.damaged["ssh/came later"]
+	require.Empty(t, cmp.Diff(want, got), where)
+
 	one, err := os.Stat(r.pathOf("ssh/config"))
 	require.NoError(t, err)
 	two, err := os.Stat(r.pathOf("ssh/hard"))
@@ -338,29 +358,34 @@ func (r *restoreFixture) requireRestored(t *testing.T, where string) {
 	require.True(t, os.SameFile(one, two), "%s: the hard link", where)
 }
 
-// Killed at any byte of what it is sent, a restore leaves every file as it was, or as it is in the
-// backup. The next restore ends where an undisturbed one does.
+// A restore that is killed at any byte of its input leaves every file untouched or fully restored.
+// The next restore then completes the work.
 func TestRestoreKilledAtAnyByte(t *testing.T) {
 	kills := level.Size(10, 10, 200)
 	for _, box := range listToolboxes(t) {
 		t.Run(box.name, func(t *testing.T) {
 			r := newRestoreFixture(t, box)
-			counting := &countingRunner{Runner: r.newRunner(0)}
+			counting := &countingRunner{Runner: r.newRunner()}
 			r.damage(t)
 			require.NoError(t, r.runRestore(t.Context(), counting))
 			r.requireRestored(t, "undisturbed")
+
 			seed := uint64(time.Now().UnixNano())
 			t.Logf("%d bytes, seed %d", counting.n, seed)
-			chance := rand.New(rand.NewPCG(seed, 0))
+			random := rand.New(rand.NewPCG(seed, 0))
 			for i := range kills {
-				at := 1 + chance.IntN(counting.n)
+				at := 1 + random.IntN(counting.n)
 				where := fmt.Sprintf("killed after %d of %d bytes", at, counting.n)
 				r.damage(t)
-				err := r.runRestore(t.Context(), r.newRunner(at))
+				runner := r.newRunner()
+				runner.killAfter = at
+
+				err := r.runRestore(t.Context(), runner)
+
 				require.ErrorIs(t, err, errKilledShell, where)
 				r.requireOldOrNew(t, where)
 				if i%20 == 0 {
-					require.NoError(t, r.runRestore(t.Context(), r.newRunner(0)), where)
+					require.NoError(t, r.runRestore(t.Context(), r.newRunner()), where)
 					r.requireRestored(t, where)
 				}
 			}
@@ -368,7 +393,7 @@ func TestRestoreKilledAtAnyByte(t *testing.T) {
 	}
 }
 
-// countingRunner counts what a restore is sent.
+// countingRunner measures the input of a restore.
 type countingRunner struct {
 	lifecycle.Runner
 	n, args int // bytes of all, and of the arguments
@@ -391,12 +416,11 @@ func (r *countingRunner) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// Killed before any of the commands that it runs, a restore leaves what it leaves when it is killed
-// at any byte.
+// Like TestRestoreKilledAtAnyByte, but the script is killed before each of its commands in turn.
 func TestRestoreKilledBeforeAnyCommand(t *testing.T) {
 	level.SkipIfQuick(t, "starts hundreds of shells")
 
-	r := newRestoreFixture(t, toolbox{"sh", []string{"/bin/sh"}, ""})
+	r := newRestoreFixture(t, toolbox{name: "sh", shell: []string{"/bin/sh"}})
 	for k := 1; ; k++ {
 		where := fmt.Sprintf("killed before command %d", k)
 		bin := t.TempDir()
@@ -407,47 +431,50 @@ func TestRestoreKilledBeforeAnyCommand(t *testing.T) {
 				"$PPID; exit; }\nexec %[3]s \"$@\"\n", bin, k, tool)
 			require.NoError(t, os.WriteFile(filepath.Join(bin, name), []byte(script), 0o700))
 		}
+
 		r.damage(t)
-		runner := r.newRunner(0)
+		runner := r.newRunner()
 		runner.path = bin + ":" + os.Getenv("PATH")
 		err := r.runRestore(t.Context(), runner)
 		r.requireOldOrNew(t, where)
+
 		if err == nil {
-			require.Greater(t, k, 20, "commands were to be killed")
+			require.Greater(t, k, 20, "the wrappers have intercepted too few commands")
 			r.requireRestored(t, where)
 			return
 		}
 		if k%5 == 0 {
-			require.NoError(t, r.runRestore(t.Context(), r.newRunner(0)), where)
+			require.NoError(t, r.runRestore(t.Context(), r.newRunner()), where)
 			r.requireRestored(t, where)
 		}
 	}
 }
 
-// An archive that arrives in part changes nothing, wherever it ends: tar takes one that ends
-// between two files for whole.
+// A truncated archive changes nothing. Tar alone would not ensure that, because it accepts an
+// archive that ends between two files.
 func TestRestoreOfAPartChangesNothing(t *testing.T) {
 	for _, box := range listToolboxes(t) {
 		t.Run(box.name, func(t *testing.T) {
 			r := newRestoreFixture(t, box)
 			r.damage(t)
-			counting := &countingRunner{Runner: r.newRunner(0)}
+			counting := &countingRunner{Runner: r.newRunner()}
 			require.NoError(t, r.runRestore(t.Context(), counting))
+
 			r.damage(t)
-			const blocks = 4 // of the end marker and the list of steps, which are there or not
+			const blocks = 4 // the end marker and the list of steps
 			for at := counting.args + 512; at < counting.n-blocks*512; at += level.Sample(5*512, 512) {
-				runner := r.newRunner(0)
-				runner.end = at
+				runner := r.newRunner()
+				runner.truncateAt = at
 				require.Error(t, r.runRestore(t.Context(), runner))
-				is, left := r.snapshotTree(t)
-				require.Empty(t, cmp.Diff(r.now, is), "after %d of %d bytes", at, counting.n)
-				require.Zero(t, left)
+				got, stagingDirs := r.snapshotTree(t)
+				require.Empty(t, cmp.Diff(r.damaged, got), "after %d of %d bytes", at, counting.n)
+				require.Zero(t, stagingDirs)
 			}
 		})
 	}
 }
 
-// changingStore gives another archive from the second reading on.
+// changingStore returns another archive after the first read.
 type changingStore struct {
 	backup.Store
 	other []byte
@@ -456,7 +483,8 @@ type changingStore struct {
 
 func (s *changingStore) Get(ctx context.Context, key string) (io.ReadCloser, error) {
 	if strings.HasSuffix(key, ".tar.zst") {
-		if s.gets++; s.gets > 1 {
+		s.gets++
+		if s.gets > 1 {
 			return io.NopCloser(bytes.NewReader(s.other)), nil
 		}
 	}
@@ -465,12 +493,13 @@ func (s *changingStore) Get(ctx context.Context, key string) (io.ReadCloser, err
 
 // An archive that changes after it was verified changes nothing on the node.
 func TestRestoreOfAnArchiveThatChanged(t *testing.T) {
-	r := newRestoreFixture(t, toolbox{"sh", []string{"/bin/sh"}, ""})
+	r := newRestoreFixture(t, toolbox{name: "sh", shell: []string{"/bin/sh"}})
 	good := r.backup.Store
 	evil := strings.Replace(strings.Repeat("ssh-ed25519 GOOD admin\n", 400), "GOOD", "EVIL", 1)
 	r.putEntry(t, "ssh/authorized_keys", evil, 0o600, 0)
 	r.backup.Store = dirstore.New(dirstore.Config{Dir: t.TempDir()})
 	r.backUp(t)
+
 	objects, err := r.backup.Store.List(t.Context(), r.backup.Prefix)
 	require.NoError(t, err)
 	body, err := r.backup.Store.Get(t.Context(), objects[0].Key)
@@ -481,12 +510,14 @@ func TestRestoreOfAnArchiveThatChanged(t *testing.T) {
 
 	r.damage(t)
 	r.backup.Store = &changingStore{Store: good, other: other}
-	err = r.runRestore(t.Context(), r.newRunner(0))
+
+	err = r.runRestore(t.Context(), r.newRunner())
+
 	require.ErrorIs(t, err, lifecycle.Conflict)
 	require.ErrorContains(t, err, "the archive changed while it was restored")
-	is, left := r.snapshotTree(t)
-	require.Empty(t, cmp.Diff(r.now, is))
-	require.Zero(t, left)
+	got, stagingDirs := r.snapshotTree(t)
+	require.Empty(t, cmp.Diff(r.damaged, got))
+	require.Zero(t, stagingDirs)
 }
 
 // A restore into more directories than fit into the arguments of one command succeeds.
@@ -495,9 +526,10 @@ func TestRestoreIntoManyDirectories(t *testing.T) {
 
 	const dirs, limit = 200, 128 << 10 // bytes of arguments, the least that Linux has
 	small := []string{"/bin/sh", "-c", `ulimit -s 512 && exec /bin/sh "$@"`, "sh"}
-	r := newRestoreFixture(t, toolbox{"sh", small, ""})
+	r := newRestoreFixture(t, toolbox{name: "sh", shell: small})
 	long := strings.Repeat(strings.Repeat("d", 200)+"/", 4)
 	require.Greater(t, dirs*len(long), limit)
+
 	for i := range dirs {
 		r.putEntry(t, fmt.Sprintf("%s%d/", long, i), "", 0o750, 3)
 		r.putEntry(t, fmt.Sprintf("%s%d/file", long, i), "good", 0o640, 3)
@@ -505,30 +537,37 @@ func TestRestoreIntoManyDirectories(t *testing.T) {
 	r.backup.Store = dirstore.New(dirstore.Config{Dir: t.TempDir()})
 	r.backUp(t)
 	want, _ := r.snapshotTree(t)
+
 	for i := range dirs {
 		r.putEntry(t, fmt.Sprintf("%s%d/file", long, i), "changed", 0o600, 0)
 	}
-	require.NoError(t, r.runRestore(t.Context(), r.newRunner(0)))
-	is, left := r.snapshotTree(t)
-	require.Empty(t, cmp.Diff(want, is))
-	require.Zero(t, left)
+
+	require.NoError(t, r.runRestore(t.Context(), r.newRunner()))
+
+	got, stagingDirs := r.snapshotTree(t)
+	require.Empty(t, cmp.Diff(want, got))
+	require.Zero(t, stagingDirs)
 }
 
-// GNU tar would read \t in a path that is asked for as a tab.
+// By default, GNU tar reads \t in a requested path as a tab.
 func TestBackupOfPathWithBackslash(t *testing.T) {
 	for _, box := range listToolboxes(t) {
-		file := filepath.Join(t.TempDir(), `with\tbackslash`)
-		require.NoError(t, os.WriteFile(file, nil, 0o600))
-		var out bytes.Buffer
-		_, err := shellRunner{box.shell, box.path, 0, 0}.Run(t.Context(), lifecycle.Node{},
-			backupCommand([]string{file[1:]}, &out))
-		require.NoError(t, err, box.name)
-		archive := tar.NewReader(&out)
-		header, err := archive.Next()
-		require.NoError(t, err, box.name)
-		require.Equal(t, file[1:], header.Name, box.name)
-		_, err = archive.Next()
-		require.ErrorIs(t, err, io.EOF, box.name)
+		t.Run(box.name, func(t *testing.T) {
+			file := filepath.Join(t.TempDir(), `with\tbackslash`)
+			require.NoError(t, os.WriteFile(file, nil, 0o600))
+			runner := shellRunner{shell: box.shell, path: box.path}
+
+			var out bytes.Buffer
+			_, err := runner.Run(t.Context(), lifecycle.Node{}, backupCommand([]string{file[1:]}, &out))
+			require.NoError(t, err)
+
+			archive := tar.NewReader(&out)
+			header, err := archive.Next()
+			require.NoError(t, err)
+			require.Equal(t, file[1:], header.Name)
+			_, err = archive.Next()
+			require.ErrorIs(t, err, io.EOF)
+		})
 	}
 }
 
@@ -536,22 +575,27 @@ func TestBackupOfPathWithBackslash(t *testing.T) {
 func TestVolumeWithManyFilesIsRestored(t *testing.T) {
 	files := level.Size(300, 300, 3000)
 	for _, box := range listToolboxes(t) {
-		r := newRestoreFixture(t, box)
-		for _, dir := range []string{"pv/", "pv/base/", "pv/empty/"} {
-			r.putEntry(t, dir, "", 0o2770, 999)
-		}
-		r.putEntry(t, "pv/plain/", "", 0o700, 70)
-		r.putEntry(t, `pv/back\slash *`, "odd", 0o660, 70)
-		for i := range files {
-			r.putEntry(t, fmt.Sprint("pv/base/", i), fmt.Sprint("row ", i), 0o660, 999)
-		}
-		was, _ := r.snapshotTree(t)
-		r.backup.Store = dirstore.New(dirstore.Config{Dir: t.TempDir()})
-		r.backUp(t)
-		require.NoError(t, os.RemoveAll(r.pathOf("pv")))
-		require.NoError(t, r.runRestore(t.Context(), r.newRunner(0)), box.name)
-		now, _ := r.snapshotTree(t)
-		require.Empty(t, cmp.Diff(was, now), box.name)
+		t.Run(box.name, func(t *testing.T) {
+			r := newRestoreFixture(t, box)
+			for _, dir := range []string{"pv/", "pv/base/", "pv/empty/"} {
+				r.putEntry(t, dir, "", 0o2770, 999)
+			}
+			r.putEntry(t, "pv/plain/", "", 0o700, 70)
+			r.putEntry(t, `pv/back\slash *`, "odd", 0o660, 70)
+			for i := range files {
+				r.putEntry(t, fmt.Sprint("pv/base/", i), fmt.Sprint("row ", i), 0o660, 999)
+			}
+
+			saved, _ := r.snapshotTree(t)
+			r.backup.Store = dirstore.New(dirstore.Config{Dir: t.TempDir()})
+			r.backUp(t)
+			require.NoError(t, os.RemoveAll(r.pathOf("pv")))
+
+			require.NoError(t, r.runRestore(t.Context(), r.newRunner()))
+
+			got, _ := r.snapshotTree(t)
+			require.Empty(t, cmp.Diff(saved, got))
+		})
 	}
 }
 
@@ -562,14 +606,14 @@ func TestRestoreSetsSELinuxLabels(t *testing.T) {
 	r.damage(t)
 	stub := bin.pathOf("restorecon")
 	require.NoError(t, os.WriteFile(stub, []byte("#!/bin/sh\nexit 255\n"), 0o700))
-	require.Error(t, r.runRestore(t.Context(), r.newRunner(0)))
+	require.Error(t, r.runRestore(t.Context(), r.newRunner()))
 
 	require.NoError(t, os.WriteFile(stub, []byte(`#!/bin/sh
 case " $* " in *" -F "*) exit 1 ;; *" -R "*) depth= ;; *) depth="-maxdepth 0" ;; esac
 while IFS= read -r path; do find "$path" $depth; done >>"$0.log"
 `), 0o700))
 	for _, attempt := range []string{"after the failure", "with missing directories"} {
-		require.NoError(t, r.runRestore(t.Context(), r.newRunner(0)))
+		require.NoError(t, r.runRestore(t.Context(), r.newRunner()))
 		log, err := os.ReadFile(stub + ".log")
 		require.NoError(t, err)
 		labeled := strings.Split(string(log), "\n")
@@ -577,6 +621,7 @@ while IFS= read -r path; do find "$path" $depth; done >>"$0.log"
 			require.Contains(t, labeled, r.pathOf(name), attempt)
 		}
 		require.NotContains(t, labeled, r.pathOf("ssh/came later"), attempt)
+
 		require.NoError(t, os.Remove(stub+".log"))
 		r.damage(t)
 	}
