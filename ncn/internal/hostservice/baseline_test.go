@@ -31,7 +31,7 @@ func TestSampleCheck(t *testing.T) {
 		exited = "SubState=dead TriggeredBy=app.socket ExecMainStartTimestampMonotonic=5"
 		unused = "SubState=dead TriggeredBy=app.socket ExecMainStartTimestampMonotonic=0"
 	)
-	for name, c := range map[string]struct {
+	tests := map[string]struct {
 		baseline  Baseline
 		then, now string
 		want      error
@@ -53,23 +53,27 @@ func TestSampleCheck(t *testing.T) {
 		"new and failed":           {isNew, first, "SubState=failed", lifecycle.Precondition},
 		"new and about to restart": {isNew, first, "SubState=auto-restart", lifecycle.Precondition},
 		"new and restarted":        {isNew, first, second, lifecycle.Precondition},
-	} {
-		t.Run(name, func(t *testing.T) {
-			then, now := sampleWith(t, c.baseline, c.then), sampleWith(t, c.baseline, c.now)
+	}
 
-			require.ErrorIs(t, now.Check(then), c.want)
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			then, now := sampleWith(t, tt.baseline, tt.then), sampleWith(t, tt.baseline, tt.now)
+
+			require.ErrorIs(t, now.Check(then), tt.want)
 		})
 	}
 }
 
 func TestIncompleteSampleIsRejected(t *testing.T) {
-	for name, listing := range map[string]string{
+	tests := map[string]string{
 		"empty":                 "",
 		"a unit is missing":     "a.service b.service\n\nSubState=running\n",
 		"a state is missing":    "a.service\n\nLoadState=loaded\n",
 		"a name has an escape":  "\x1b[2J.service\n\nSubState=running\n",
 		"the list is very long": strings.Repeat("a.service ", 7000) + strings.Repeat("\n\nSubState=dead", 7000),
-	} {
+	}
+
+	for name, listing := range tests {
 		t.Run(name, func(t *testing.T) {
 			_, err := parseSample(Baseline{}, listing)
 

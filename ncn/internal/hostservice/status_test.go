@@ -25,7 +25,7 @@ func (f fixedOutput) Run(_ context.Context, _ lifecycle.Node, c lifecycle.Comman
 }
 
 func TestCheckRunning(t *testing.T) {
-	for name, test := range map[string]struct {
+	tests := map[string]struct {
 		listing string
 		want    error
 	}{
@@ -35,7 +35,9 @@ func TestCheckRunning(t *testing.T) {
 		"waiting to restart":     {"unit db.service changing\n", lifecycle.Precondition},
 		"stopped":                {"unit db.service stopped\n", lifecycle.Precondition},
 		"missing":                {"", ErrNoUnit},
-	} {
+	}
+
+	for name, test := range tests {
 		t.Run(name, func(t *testing.T) {
 			m := machine.Machine{Exec: fixedOutput{text: test.listing}}
 
