@@ -268,6 +268,7 @@ func (n Node) RejoinAndRestoreLabelsStep(cordons bool) lifecycle.Step {
 			if lifecycle.InDryRun(ctx) {
 				return false, nil
 			}
+
 			n, err := n.withSavedChanges(ctx)
 			if err != nil {
 				return false, err
@@ -276,6 +277,7 @@ func (n Node) RejoinAndRestoreLabelsStep(cordons bool) lifecycle.Step {
 			if !ok {
 				return false, err
 			}
+
 			now, err := n.API.Node(ctx, node)
 			if err != nil {
 				return false, err
@@ -288,6 +290,7 @@ func (n Node) RejoinAndRestoreLabelsStep(cordons bool) lifecycle.Step {
 			if err != nil {
 				return err
 			}
+
 			if now, _ := n.API.Node(ctx, node); cordons || workload.HasUnverifiedTaint(now) {
 				if err := n.awaitKubeletBehindCordon(ctx); err != nil {
 					return err
