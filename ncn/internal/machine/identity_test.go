@@ -26,7 +26,7 @@ func plannedMachine(changes string, err error) Machine {
 
 func TestIdentityChecks(t *testing.T) {
 	const refused, denied = lifecycle.Precondition, lifecycle.Denied
-	responses := func(changes string) Machine { return plannedMachine(changes, nil) }
+	reporting := func(changes string) Machine { return plannedMachine(changes, nil) }
 	unplanned := func(m Machine) Machine { return m.Peer(m.Node) }
 	withoutXName := func(m Machine) Machine {
 		m.Node.XName = ""
@@ -36,26 +36,45 @@ func TestIdentityChecks(t *testing.T) {
 		m.IdentityFile = ""
 		return m
 	}
-	for _, tt := range []struct {
+
+	tests := []struct {
 		name                          string
 		machine                       Machine
-		reachable, identity, sameBoot error
+		reachable, identity, sameBoot error // the expected result of each check
 	}{
-		{"as planned", responses(""), nil, nil, nil},
-		{"unknown line", responses("motd hello"), nil, nil, nil},
-		{"rebooted", responses("boot other"), nil, nil, refused},
-		{"no boot ID", responses("boot"), refused, refused, refused},
-		{"another xname", responses("xname other"), nil, refused, refused},
-		{"no xname", responses("xname"), refused, refused, refused},
-		{"another UUID", responses("uuid other"), nil, refused, refused},
-		{"any UUID at planning", unplanned(responses("uuid other")), nil, nil, refused},
-		{"no UUID at planning", unplanned(responses("uuid")), nil, refused, refused},
-		{"inventory without xnames", withoutXName(responses("")), nil, nil, nil},
-		{"no identity file", withoutFile(responses("xname")), nil, nil, nil},
-		{"no identity file, another UUID", withoutFile(responses("xname\nuuid other")), nil, refused, refused},
-		{"no identity file, no UUID", withoutFile(responses("xname\nuuid")), nil, refused, refused},
-		{"another host key", plannedMachine("", denied), denied, denied, denied},
-	} {
+		{name: "as planned", machine: reporting("")},
+		{name: "unknown line", machine: reporting("motd hello")},
+		{name: "rebooted", machine: reporting("boot other"), sameBoot: refused},
+		{name: "no boot ID", machine: reporting("boot"), reachable: refused, identity: refused, sameBoot: refused},
+		{name: "another xname", machine: reporting("xname other"), identity: refused, sameBoot: refused},
+		{name: "no xname", machine: reporting("xname"), reachable: refused, identity: refused, sameBoot: refused},
+		{name: "another UUID", machine: reporting("uuid other"), identity: refused, sameBoot: refused},
+		{name: "any UUID at planning", machine: unplanned(reporting("uuid other")), sameBoot: refused},
+		{name: "no UUID at planning", machine: unplanned(reporting("uuid")), identity: refused, sameBoot: refused},
+		{name: "inventory without xnames", machine: withoutXName(reporting(""))},
+		{name: "no identity file", machine: withoutFile(reporting("xname"))},
+		{
+			name:     "no identity file, another UUID",
+			machine:  withoutFile(reporting("xname\nuuid other")),
+			identity: refused,
+			sameBoot: refused,
+		},
+		{
+			name:     "no identity file, no UUID",
+			machine:  withoutFile(reporting("xname\nuuid")),
+			identity: refused,
+			sameBoot: refused,
+		},
+		{
+			name:      "another host key",
+			machine:   plannedMachine("", denied),
+			reachable: denied,
+			identity:  denied,
+			sameBoot:  denied,
+		},
+	}
+
+	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			m, ctx := tt.machine, t.Context()
 			require.ErrorIs(t, m.CheckReachable(ctx), tt.reachable)
@@ -73,31 +92,43 @@ func TestVerifyIdentityStepMakesFurtherChecks(t *testing.T) {
 func TestCheckUnreachable(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	unreachable := plannedMachine("", lifecycle.Unavailable)
+
 	require.NoError(t, unreachable.CheckUnreachable(ctx))
 	require.ErrorIs(t, plannedMachine("", nil).CheckUnreachable(ctx), lifecycle.Precondition)
+
 	cancel()
 	require.ErrorIs(t, unreachable.CheckUnreachable(ctx), context.Canceled)
 }
 
 func TestOnlyAHangingNodeIsUnavailable(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		for name, tt := range map[string]struct {
-			callerLimit time.Duration
-			err, want   error
-		}{
-			"hangs":               {time.Hour, context.DeadlineExceeded, lifecycle.Unavailable},
-			"responds at last":    {time.Hour, nil, nil},
-			"the caller gives up": {time.Second, context.DeadlineExceeded, context.DeadlineExceeded},
-		} {
-			ctx, cancel := context.WithTimeout(t.Context(), tt.callerLimit)
-			_, err := QueryWithTimeout(ctx, func(ctx context.Context) (int, error) {
-				<-ctx.Done()
-				return 0, tt.err
+	tests := map[string]struct {
+		callerLimit time.Duration
+		err, want   error
+	}{
+		"hangs":            {callerLimit: time.Hour, err: context.DeadlineExceeded, want: lifecycle.Unavailable},
+		"responds at last": {callerLimit: time.Hour, want: nil},
+		"the caller gives up": {
+			callerLimit: time.Second,
+			err:         context.DeadlineExceeded,
+			want:        context.DeadlineExceeded,
+		},
+	}
+
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				ctx, cancel := context.WithTimeout(t.Context(), tt.callerLimit)
+				defer cancel()
+
+				_, err := QueryWithTimeout(ctx, func(ctx context.Context) (int, error) {
+					<-ctx.Done()
+					return 0, tt.err
+				})
+
+				require.ErrorIs(t, err, tt.want)
 			})
-			cancel()
-			require.ErrorIs(t, err, tt.want, name)
-		}
-	})
+		})
+	}
 }
 
 func TestScriptNeedsTheLease(t *testing.T) {
@@ -106,9 +137,10 @@ func TestScriptNeedsTheLease(t *testing.T) {
 		fenced = append(fenced, cmd.Fenced)
 		return "", nil
 	})}
+
 	for _, run := range []stub.Run{{}, {LeaseErr: lifecycle.Conflict}} {
 		require.ErrorIs(t, m.RunScript(run.Context(t.Context()), "ncn.reboot"), run.LeaseErr)
-		require.Equal(t, []bool{true}, fenced)
+		require.Equal(t, []bool{true}, fenced, "only the run with the lease sends a command")
 	}
 }
 
@@ -125,37 +157,64 @@ func TestPeerMustReportItsOwnXName(t *testing.T) {
 func TestInspectReportsHostKeyAndCommandLine(t *testing.T) {
 	m := plannedMachine("cmdline c", nil)
 	m.ReadCmdline = func(_ lifecycle.Node, cmdline string) Booted { return Booted{System: cmdline} }
+
 	id, err := m.Inspect(t.Context())
+
 	require.NoError(t, err)
 	require.Equal(t, Identity{XName: "x", UUID: "u", Boot: "b", Booted: Booted{System: "c"}, HostKey: stub.HostKey}, id)
 }
 
 func TestMarkNamesOnlyOwnBackups(t *testing.T) {
-	for source, isKept := range map[string]bool{
+	tests := map[string]bool{
 		"current":                    true,
 		"ncn-backups/w1/time-run":    true,
 		"ncn-backups/w10/time-run":   false,
 		"ncn-backups/w1/../m1/a":     false,
 		"ncn-backups/m1/../w1/a":     false,
 		"ncn-backups/w1/$(poweroff)": false,
-	} {
-		m := plannedMachine("files restoring "+source+" debian/12", nil)
-		m.Node.Name = "w1"
-		id, err := m.Inspect(t.Context())
-		require.NoError(t, err)
-		require.Equal(t, isKept, id.Mark.Source != "", source)
+	}
+
+	for source, isKept := range tests {
+		t.Run(source, func(t *testing.T) {
+			m := plannedMachine("files restoring "+source+" debian/12", nil)
+			m.Node.Name = "w1"
+
+			id, err := m.Inspect(t.Context())
+
+			require.NoError(t, err)
+			require.Equal(t, isKept, id.Mark.Source != "")
+		})
 	}
 }
 
 func FuzzIdentityIsHarmless(f *testing.F) {
-	for _, tag := range []string{
-		"xname", "uuid", "boot", "installed", "root", "born", "order", "cloud-init", "wiped", "ceph", "etcd", "hostname",
-		"image-path", "image-version", "cmdline", "files", "files restored", "files restored none",
-	} {
+	seeds := []string{
+		"xname",
+		"uuid",
+		"boot",
+		"installed",
+		"root",
+		"born",
+		"order",
+		"cloud-init",
+		"wiped",
+		"ceph",
+		"etcd",
+		"hostname",
+		"image-path",
+		"image-version",
+		"cmdline",
+		"files",
+		"files restored",
+		"files restored none",
+	}
+
+	for _, tag := range seeds {
 		for _, value := range []string{"$(id)", "a;id", "\x1b[2J", "\xff", strings.Repeat("x", 10_000)} {
 			f.Add(tag + " " + value)
 		}
 	}
+
 	f.Fuzz(func(t *testing.T, lines string) {
 		m := plannedMachine(lines, nil)
 		m.ReadCmdline = func(_ lifecycle.Node, cmdline string) Booted { return Booted{System: cmdline} }

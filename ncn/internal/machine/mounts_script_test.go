@@ -11,7 +11,7 @@ import (
 
 func TestMountsScriptListsVolumesAndKeys(t *testing.T) {
 	root := t.TempDir()
-	for name, text := range map[string]string{
+	files := map[string]string{
 		"bin/findmnt": "case $* in *-T*) echo /dev/sda1 ;; *) echo / /dev/sda1 ;; esac",
 		"bin/lsblk":   "echo '/dev/sda /dev/sda   '",
 		"bin/findfs":  "exit 1",
@@ -20,14 +20,26 @@ func TestMountsScriptListsVolumesAndKeys(t *testing.T) {
 		"etc/crypttab": "swap A ROOT/head swap\nrandom B /dev/urandom\nasked C none\n\n" +
 			"default D - luks,header=ROOT/head,discard\n" + `last E ROOT/key\0402`,
 		"head": "", "key 2": "", "etc/cryptsetup-keys.d/default.key": "", "sys/fs/btrfs/u/devices/sda1": "",
-	} {
+	}
+	for name, text := range files {
 		name = filepath.Join(root, name)
 		require.NoError(t, os.MkdirAll(filepath.Dir(name), 0o700))
 		require.NoError(t, os.WriteFile(name, []byte("#!/bin/sh\n"+strings.ReplaceAll(text, "ROOT", root)), 0o700))
 	}
-	require.Equal(t, []string{
-		"mounted / /dev/sda1", "fstab / /dev/sda1", "device /dev/sda /dev/sda   ", "group vg 1",
-		"volume vg old u 8388608 public linear", "btrfs u/devices/sda1",
-		"key D /dev/sda1 /etc/cryptsetup-keys.d/default.key", "key D /dev/sda1 /head", "key E /dev/sda1 /key 2", "",
-	}, strings.Split(strings.ReplaceAll(runScriptUnderRoot(t, root, "ncn.mounts", ""), root, ""), "\n"))
+
+	output := runScriptUnderRoot(t, root, "ncn.mounts", "")
+
+	want := []string{
+		"mounted / /dev/sda1",
+		"fstab / /dev/sda1",
+		"device /dev/sda /dev/sda   ",
+		"group vg 1",
+		"volume vg old u 8388608 public linear",
+		"btrfs u/devices/sda1",
+		"key D /dev/sda1 /etc/cryptsetup-keys.d/default.key",
+		"key D /dev/sda1 /head",
+		"key E /dev/sda1 /key 2",
+		"",
+	}
+	require.Equal(t, want, strings.Split(strings.ReplaceAll(output, root, ""), "\n"))
 }

@@ -11,8 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// The disks that are erased are compared with those that were judged: both scripts list them in the
-// same way.
+// The wipe compares a digest of the disk listing with the one that was checked, so both scripts
+// must list the disks with the same code.
 func TestWipeListsDisksAsDisksScript(t *testing.T) {
 	_, listing, ok := strings.Cut(Scripts()["ncn.disks"], "\nset -eu\n")
 	require.True(t, ok)
@@ -36,6 +36,7 @@ func runScriptUnderRoot(t *testing.T, root, script, stdin string) string {
 	for _, dir := range []string{"/root/", "/etc/", "/sys/", "/proc/", "/run/", "/var/"} {
 		beneath = append(beneath, dir, root+dir)
 	}
+
 	cmd := exec.CommandContext(t.Context(), "/bin/sh", "-c", strings.NewReplacer(beneath...).Replace(Scripts()[script]))
 	cmd.Env = []string{"PATH=" + root + "/bin:/usr/bin:/bin"}
 	cmd.Stdin = strings.NewReader(stdin)
@@ -44,22 +45,28 @@ func runScriptUnderRoot(t *testing.T, root, script, stdin string) string {
 	return string(out)
 }
 
+// The highest epoch wins, in numerical order, and a wipe with a lower one does not start.
 func TestFenceScript(t *testing.T) {
 	root := t.TempDir()
 	for _, epoch := range []string{"9", "10", "2"} {
 		runScriptUnderRoot(t, root, "ncn.wipe-fence", "run-1\n"+epoch+"\n")
 	}
+
 	require.Equal(t, "stale\n", runScriptUnderRoot(t, root, "ncn.wipe-start", "run-1\n9\n"))
 }
 
 func TestInspectScript(t *testing.T) {
-	const enabled, status, result = "/run/cloud-init/enabled", "/run/cloud-init/status.json",
-		"/run/cloud-init/result.json"
+	const (
+		enabled = "/run/cloud-init/enabled"
+		status  = "/run/cloud-init/status.json"
+		result  = "/run/cloud-init/result.json"
+	)
 	const withoutBirthTime = "#!/bin/sh\n[ $2 = %.9W ] && echo 0.000000000 || exec /usr/bin/stat \"$@\"\n"
 	type files = map[string]string
 	finished, running := Identity{CloudInit: "finished"}, Identity{CloudInit: "running"}
 	stopping := Identity{CloudInit: "finished", Stopping: true}
-	for _, tt := range []struct {
+
+	tests := []struct {
 		name  string
 		files files
 		want  Identity
@@ -84,7 +91,9 @@ func TestInspectScript(t *testing.T) {
 			"shutdown", files{"/bin/systemctl": "#!/bin/sh\n[ $1 != is-system-running ] || echo stopping\nexit 1\n"},
 			stopping,
 		},
-	} {
+	}
+
+	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			root := t.TempDir()
 			writeFilesUnderRoot(t, root, files{"/proc/sys/kernel/random/boot_id": "b", "/proc/cmdline": "c"})
@@ -92,9 +101,10 @@ func TestInspectScript(t *testing.T) {
 			for name := range tt.files {
 				require.NoError(t, os.Chtimes(root+name, time.Time{}, time.Unix(7, 0)))
 			}
-			got, cmdline, err := parseIdentity(
-				[]byte(runScriptUnderRoot(t, root, "ncn.inspect", root+identityFile+"\n")),
-			)
+
+			output := runScriptUnderRoot(t, root, "ncn.inspect", root+identityFile+"\n")
+			got, cmdline, err := parseIdentity([]byte(output))
+
 			require.NoError(t, err)
 			require.Equal(t, "c", cmdline)
 			tt.want.Boot = "b"
@@ -111,26 +121,49 @@ func TestInspectScript(t *testing.T) {
 // Scripts that change a text file keep its last line, even when no newline ends it, as after an
 // edit by hand.
 func TestScriptsKeepLastLineWithoutNewline(t *testing.T) {
-	for _, tt := range []struct{ script, dir, file, stdin, was, want string }{
+	tests := []struct{ script, dir, file, stdin, was, want string }{
 		{
-			"ncn.authorize", "/root/.ssh", "authorized_keys", "ssh-rsa CEPH ceph\n", "ssh-rsa ONE\nssh-rsa TWO",
-			"ssh-rsa ONE\nssh-rsa TWO\nssh-rsa CEPH ceph\n",
+			script: "ncn.authorize",
+			dir:    "/root/.ssh",
+			file:   "authorized_keys",
+			stdin:  "ssh-rsa CEPH ceph\n",
+			was:    "ssh-rsa ONE\nssh-rsa TWO",
+			want:   "ssh-rsa ONE\nssh-rsa TWO\nssh-rsa CEPH ceph\n",
 		},
 		{
-			"ncn.authorize", "/root/.ssh", "authorized_keys", "ssh-rsa CEPH ceph\n", "ssh-rsa CEPH ceph",
-			"ssh-rsa CEPH ceph",
+			script: "ncn.authorize",
+			dir:    "/root/.ssh",
+			file:   "authorized_keys",
+			stdin:  "ssh-rsa CEPH ceph\n",
+			was:    "ssh-rsa CEPH ceph",
+			want:   "ssh-rsa CEPH ceph",
 		},
 		{
-			"ncn.authorize", "/root/.ssh", "authorized_keys", "ssh-rsa CEPH ceph\n", "ssh-rsa ONE\n",
-			"ssh-rsa ONE\nssh-rsa CEPH ceph\n",
+			script: "ncn.authorize",
+			dir:    "/root/.ssh",
+			file:   "authorized_keys",
+			stdin:  "ssh-rsa CEPH ceph\n",
+			was:    "ssh-rsa ONE\n",
+			want:   "ssh-rsa ONE\nssh-rsa CEPH ceph\n",
 		},
-		{"ncn.authorize", "/root/.ssh", "authorized_keys", "ssh-rsa CEPH ceph\n", "", "ssh-rsa CEPH ceph\n"},
 		{
-			"ncn.etcd-restart", "/etc/systemd/system", "etcd.service", "x\nu\nb\nrun-1\n$IDENTITY\n",
-			"ExecStart=etcd --initial-cluster-state new\nWantedBy=multi-user.target",
-			"ExecStart=etcd --initial-cluster-state existing\nWantedBy=multi-user.target\n",
+			script: "ncn.authorize",
+			dir:    "/root/.ssh",
+			file:   "authorized_keys",
+			stdin:  "ssh-rsa CEPH ceph\n",
+			want:   "ssh-rsa CEPH ceph\n",
 		},
-	} {
+		{
+			script: "ncn.etcd-restart",
+			dir:    "/etc/systemd/system",
+			file:   "etcd.service",
+			stdin:  "x\nu\nb\nrun-1\n$IDENTITY\n",
+			was:    "ExecStart=etcd --initial-cluster-state new\nWantedBy=multi-user.target",
+			want:   "ExecStart=etcd --initial-cluster-state existing\nWantedBy=multi-user.target\n",
+		},
+	}
+
+	for _, tt := range tests {
 		t.Run(tt.script, func(t *testing.T) {
 			root := t.TempDir()
 			file := filepath.Join(root, tt.dir, tt.file)
@@ -139,7 +172,9 @@ func TestScriptsKeepLastLineWithoutNewline(t *testing.T) {
 				"/proc/sys/kernel/random/boot_id": "b",
 				"/bin/systemctl":                  "#!/bin/sh\n",
 			})
+
 			runScriptUnderRoot(t, root, tt.script, strings.ReplaceAll(tt.stdin, "$IDENTITY", root+identityFile))
+
 			got, err := os.ReadFile(file)
 			require.NoError(t, err)
 			require.Equal(t, tt.want, string(got))
@@ -157,7 +192,7 @@ func FuzzParseIdentity(f *testing.F) {
 	})
 }
 
-// A copy that keeps an old time of modification counts as a change too.
+// A copied file counts as changed, even if it has kept an old modification time.
 func TestChangedScript(t *testing.T) {
 	root := t.TempDir()
 	writeFilesUnderRoot(t, root, map[string]string{
@@ -169,6 +204,7 @@ func TestChangedScript(t *testing.T) {
 		return runScriptUnderRoot(t, root, "ncn.changed-files",
 			root+identityFile+"\n2\n"+root[1:]+"/root/.ssh\n"+root[1:]+"/absent\n")
 	}
+
 	changed := root + "/root/.ssh/copied\n" // tar's listing has quoted names
 	require.Contains(t, list(time.Now().Add(-time.Hour)), changed)
 	require.NotContains(t, list(time.Now().Add(time.Hour)), changed)
@@ -179,6 +215,7 @@ func TestInspectNeedsNoIdentityFile(t *testing.T) {
 	root := t.TempDir()
 	writeFilesUnderRoot(t, root,
 		map[string]string{"/proc/sys/kernel/random/boot_id": "b", "/proc/cmdline": "c", identityFile: "x"})
+
 	for _, stdin := range []string{"", "\n"} {
 		id, _, err := parseIdentity([]byte(runScriptUnderRoot(t, root, "ncn.inspect", stdin)))
 		require.NoError(t, err)
@@ -189,7 +226,9 @@ func TestInspectNeedsNoIdentityFile(t *testing.T) {
 func TestInspectReportsTheMarkOfTheFiles(t *testing.T) {
 	root := t.TempDir()
 	writeFilesUnderRoot(t, root, map[string]string{"/proc/sys/kernel/random/boot_id": "b", "/proc/cmdline": "c"})
+
 	runScriptUnderRoot(t, root, "ncn.mark-files", "restored\na/prefix\nan/image\n")
+
 	id, _, err := parseIdentity([]byte(runScriptUnderRoot(t, root, "ncn.inspect", root+identityFile+"\n")))
 	require.NoError(t, err)
 	require.Equal(t, Mark{Stage: "restored", Source: "a/prefix", Image: "an/image"}, id.Mark)
@@ -205,23 +244,27 @@ func TestRewrittenXNameIsTheSameInstallation(t *testing.T) {
 		require.NoError(t, err)
 		return id.Installed
 	}
+
 	first := readInstalled(7)
 	birth, err := exec.CommandContext(t.Context(), "stat", "-c", "%W", root+identityFile).Output()
 	if err != nil || birth[0] < '1' || birth[0] > '9' {
 		t.Skip("this file system has no birth times")
 	}
+
 	require.Equal(t, first, readInstalled(8))
 }
 
 func TestInspectScriptWithoutIdentityFile(t *testing.T) {
 	const stamp = "/var/lib/lifecycle/installed"
-	for _, tt := range []struct{ name, root, sysroot, stamp, want string }{
+	tests := []struct{ name, root, sysroot, stamp, want string }{
 		{name: "kubeadm system", root: "u1 /dev/sda1", want: "u1"},
 		{name: "stamped system", root: "u1 /dev/sda1", stamp: "run-1\ndebian\n12\n", want: "u1/run-1"},
 		{name: "ostree", root: "     composefs", sysroot: "u2 /dev/sda4", want: "u2"},
 		{name: "live system on an overlay", root: "     LiveOS_rootfs"},
 		{name: "live system on a snapshot", root: "u3 /dev/mapper/live-rw"},
-	} {
+	}
+
+	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			root := t.TempDir()
 			files := map[string]string{
@@ -233,7 +276,9 @@ func TestInspectScriptWithoutIdentityFile(t *testing.T) {
 				files[stamp] = tt.stamp
 			}
 			writeFilesUnderRoot(t, root, files)
+
 			got, _, err := parseIdentity([]byte(runScriptUnderRoot(t, root, "ncn.inspect", "\n")))
+
 			require.NoError(t, err)
 			require.Equal(t, tt.want, got.Installed)
 			require.Positive(t, got.InstalledAt().Unix())
