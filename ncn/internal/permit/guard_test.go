@@ -20,84 +20,137 @@ const (
 )
 
 func TestGuardBeforeChange(t *testing.T) {
-	wiping, booting := began("wipe"), began("power-on")
-	for _, tt := range []struct {
+	wiping, booting := stepBegun("wipe"), stepBegun("power-on")
+	tests := []struct {
 		name        string
 		changes     with
 		want        lifecycle.Kind
 		isOvertaken bool
 	}{
-		{"as planned", nil, passes, false},
-		{"a plan without a permit", with{erasesNothing}, passes, false},
-		{"own permit", with{granted}, passes, false},
-		{"own permit with a lost reply", with{granted, rewound, began(stepid.Permit)}, passes, false},
-		{"own permit that the journal lacks", with{granted, rewound}, refused, true},
-		{"spent after the run's boot", with{spent}, passes, false},
-		{"spent before the run's boot", with{reached(Spent)}, refused, true},
-		{"later permit", with{overtaken}, refused, true},
-		{"later permit after the own one", with{granted, overtaken}, refused, true},
-		{"later permit in a dry run", with{overtaken, dryRun}, passes, false},
-		{"adopted installation", with{adopts, logged(3, "earlier", Spent)}, passes, false},
-		{"adopted permit in use again", with{adopts, logged(3, "earlier", Armed)}, refused, true},
-		{"not the adopted installation", with{adopts, logged(3, "later", Spent)}, refused, true},
-		{"installation without a run", with{logged(3, "", Spent)}, refused, true},
-		{"own permit lost", with{did(stepid.Permit)}, refused, false},
-		{"planned entry lost", with{logged(1, "earlier", Erased)}, refused, false},
-		{"damaged entry", with{logged(3, "", Damaged)}, refused, false},
-		{"foreign store", with{foreignStore}, refused, false},
-		{"store down", with{storeDown}, retried, false},
+		{name: "as planned", want: passes},
+		{name: "a plan without a permit", changes: with{erasesNothing}, want: passes},
+		{name: "own permit", changes: with{granted}, want: passes},
+		{
+			name:    "own permit with a lost reply",
+			changes: with{granted, journalRewound, stepBegun(stepid.Permit)},
+			want:    passes,
+		},
+		{
+			name:        "own permit that the journal lacks",
+			changes:     with{granted, journalRewound},
+			want:        refused,
+			isOvertaken: true,
+		},
+		{name: "spent after the run's boot", changes: with{spent}, want: passes},
+		{name: "spent before the run's boot", changes: with{reached(Spent)}, want: refused, isOvertaken: true},
+		{name: "later permit", changes: with{overtaken}, want: refused, isOvertaken: true},
+		{name: "later permit after the own one", changes: with{granted, overtaken}, want: refused, isOvertaken: true},
+		{name: "later permit in a dry run", changes: with{overtaken, dryRun}, want: passes},
+		{name: "adopted installation", changes: with{adopts, newestEntry(3, "earlier", Spent)}, want: passes},
+		{
+			name:        "adopted permit in use again",
+			changes:     with{adopts, newestEntry(3, "earlier", Armed)},
+			want:        refused,
+			isOvertaken: true,
+		},
+		{
+			name:        "not the adopted installation",
+			changes:     with{adopts, newestEntry(3, "later", Spent)},
+			want:        refused,
+			isOvertaken: true,
+		},
+		{
+			name:        "installation without a run",
+			changes:     with{newestEntry(3, "", Spent)},
+			want:        refused,
+			isOvertaken: true,
+		},
+		{name: "own permit lost", changes: with{stepDone(stepid.Permit)}, want: refused},
+		{name: "planned entry lost", changes: with{newestEntry(1, "earlier", Erased)}, want: refused},
+		{name: "damaged entry", changes: with{newestEntry(3, "", Damaged)}, want: refused},
+		{name: "foreign store", changes: with{foreignStore}, want: refused},
+		{name: "store down", changes: with{storeDown}, want: retried},
 
-		{"only a resumed run asks the node", with{unreachable}, passes, false},
-		{"resumed", with{resumed}, passes, false},
-		{"resumed without a permit", with{resumed, erasesNothing}, passes, false},
-		{"installed by hand", with{resumed, reinstalled}, refused, true},
-		{"installed by the run", with{resumed, booting, reinstalled}, passes, false},
-		{"finished by hand", with{resumed, booting, reinstalled, restored}, refused, true},
-		{"finished by the run", with{resumed, booting, reinstalled, restored, began("finish")}, passes, false},
-		{"old system booted", with{resumed, booting, restored}, passes, false},
-		{"still partially rebuilt", with{resumed, partiallyRebuilt}, passes, false},
-		{"partially rebuilt, and finished by hand", with{resumed, partiallyRebuilt, restored}, refused, true},
-		{"the recorded installation", with{resumed, spent, reinstalled}, passes, false},
-		{"not the recorded installation", with{resumed, spent}, refused, true},
-		{"another machine", with{resumed, otherMachine}, refused, false},
-		{"unreachable", with{resumed, unreachable}, retried, false},
-		{"unreachable after the wipe", with{resumed, unreachable, wiping}, passes, false},
-		{"unreachable after the power-off", with{resumed, unreachable, began("power-off")}, passes, false},
-		{"unreachable after the installation", with{resumed, unreachable, wiping, spent}, retried, false},
-		{"unreachable as planned", with{resumed, plannedUnreachable, unreachable}, passes, false},
-		{"unreachable node responds", with{resumed, plannedUnreachable}, refused, false},
-		{"unreachable node responds after the boot", with{resumed, plannedUnreachable, booting}, passes, false},
-		{"other key", with{resumed, otherKey}, refused, false},
-		{"other key before the boot", with{resumed, wiping, otherKey}, refused, false},
-		{"other key after the boot", with{resumed, wiping, booting, otherKey}, passes, false},
-		{"other key as planned", with{resumed, plannedUnreachable, otherKey}, passes, false},
-		{"key that the run will store", with{resumed, expectsNewKey, otherKey}, passes, false},
-	} {
+		{name: "only a resumed run asks the node", changes: with{unreachable}, want: passes},
+		{name: "resumed", changes: with{resumed}, want: passes},
+		{name: "resumed without a permit", changes: with{resumed, erasesNothing}, want: passes},
+		{name: "installed by hand", changes: with{resumed, reinstalled}, want: refused, isOvertaken: true},
+		{name: "installed by the run", changes: with{resumed, booting, reinstalled}, want: passes},
+		{
+			name:        "finished by hand",
+			changes:     with{resumed, booting, reinstalled, restored},
+			want:        refused,
+			isOvertaken: true,
+		},
+		{
+			name:    "finished by the run",
+			changes: with{resumed, booting, reinstalled, restored, stepBegun("finish")},
+			want:    passes,
+		},
+		{name: "old system booted", changes: with{resumed, booting, restored}, want: passes},
+		{name: "still partially rebuilt", changes: with{resumed, partiallyRebuilt}, want: passes},
+		{
+			name:        "partially rebuilt, and finished by hand",
+			changes:     with{resumed, partiallyRebuilt, restored},
+			want:        refused,
+			isOvertaken: true,
+		},
+		{name: "the recorded installation", changes: with{resumed, spent, reinstalled}, want: passes},
+		{name: "not the recorded installation", changes: with{resumed, spent}, want: refused, isOvertaken: true},
+		{name: "another machine", changes: with{resumed, otherMachine}, want: refused},
+		{name: "unreachable", changes: with{resumed, unreachable}, want: retried},
+		{name: "unreachable after the wipe", changes: with{resumed, unreachable, wiping}, want: passes},
+		{
+			name:    "unreachable after the power-off",
+			changes: with{resumed, unreachable, stepBegun("power-off")},
+			want:    passes,
+		},
+		{
+			name:    "unreachable after the installation",
+			changes: with{resumed, unreachable, wiping, spent},
+			want:    retried,
+		},
+		{name: "unreachable as planned", changes: with{resumed, plannedUnreachable, unreachable}, want: passes},
+		{name: "unreachable node responds", changes: with{resumed, plannedUnreachable}, want: refused},
+		{
+			name:    "unreachable node responds after the boot",
+			changes: with{resumed, plannedUnreachable, booting},
+			want:    passes,
+		},
+		{name: "other key", changes: with{resumed, otherKey}, want: refused},
+		{name: "other key before the boot", changes: with{resumed, wiping, otherKey}, want: refused},
+		{name: "other key after the boot", changes: with{resumed, wiping, booting, otherKey}, want: passes},
+		{name: "other key as planned", changes: with{resumed, plannedUnreachable, otherKey}, want: passes},
+		{name: "key that the run will store", changes: with{resumed, expectsNewKey, otherKey}, want: passes},
+	}
+
+	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			s, ctx := newScene(t, tt.changes...)
+			f, ctx := newFixture(t, tt.changes...)
+
 			for range 2 { // a refusal must survive a retry
-				err := s.BeforeChange(lifecycle.Step{Effect: lifecycle.Idempotent}).Precondition(ctx)
+				err := f.BeforeChange(lifecycle.Step{Effect: lifecycle.Idempotent}).Precondition(ctx)
 				require.Equal(t, tt.want, lifecycle.KindOf(err), "%v", err)
 			}
-			require.Equal(t, tt.isOvertaken, s.IsOvertaken(ctx))
+			require.Equal(t, tt.isOvertaken, f.IsOvertaken(ctx))
 		})
 	}
 }
 
 func TestGuardUnderPermit(t *testing.T) {
-	off := func(s *scene) {
-		for _, change := range (with{granted, began("power-off"), unreachable, resumed}) {
-			change(s)
+	off := func(f *fixture) {
+		for _, change := range (with{granted, stepBegun("power-off"), unreachable, resumed}) {
+			change(f)
 		}
 	}
-	for _, tt := range []struct {
+	tests := []struct {
 		name    string
 		changes with
 		want    lifecycle.Kind
 	}{
 		{"granted", with{granted}, passes},
 		{"erased", with{reached(Erased)}, passes},
-		{"permit of another run", with{logged(2, "earlier", Granted)}, refused},
+		{"permit of another run", with{newestEntry(2, "earlier", Granted)}, refused},
 		{"no permit in a dry run", with{dryRun}, passes},
 		{"spent", with{spent}, refused},
 		{"installed by hand", with{granted, resumed, reinstalled}, refused},
@@ -105,32 +158,37 @@ func TestGuardUnderPermit(t *testing.T) {
 		{"off", with{off}, passes},
 		{"off for hours", with{seenLongAgo, off}, refused},
 		{"responds after hours", with{seenLongAgo, granted, resumed}, passes},
-		{"new system after hours", with{seenLongAgo, granted, resumed, began("power-on"), reinstalled}, passes},
+		{"new system after hours", with{seenLongAgo, granted, resumed, stepBegun("power-on"), reinstalled}, passes},
 		{"off for hours, with consent", with{seenLongAgo, consented, missesBoots, off}, passes},
 		{"old consent", with{seenLongAgo, consented, decidedLongAgo, missesBoots, off}, refused},
 		{"old consent where every boot is seen", with{seenLongAgo, consented, decidedLongAgo, off}, passes},
 		{"old permit of a node in sight", with{decidedLongAgo, missesBoots, off}, passes},
-		{"boot loop before the power-off", with{granted, fetched}, passes},
-		{"boot before the resume", with{granted, fetched, resumed}, refused},
-		{"boot after the wipe", with{reached(Erased), fetched}, refused},
-		{"boot after the arming", with{reached(Armed), fetched}, refused},
-		{"boot that the run still awaits", with{reached(Armed), fetched, began("boot-script")}, refused},
-		{"boot of the run's installer", with{reached(Armed), fetched, did("boot-script")}, passes},
+		{"boot loop before the power-off", with{granted, bootScriptFetched}, passes},
+		{"boot before the resume", with{granted, bootScriptFetched, resumed}, refused},
+		{"boot after the wipe", with{reached(Erased), bootScriptFetched}, refused},
+		{"boot after the arming", with{reached(Armed), bootScriptFetched}, refused},
+		{"boot that the run still awaits", with{reached(Armed), bootScriptFetched, stepBegun("boot-script")}, refused},
+		{"boot of the run's installer", with{reached(Armed), bootScriptFetched, stepDone("boot-script")}, passes},
 		{"installer down", with{reached(Erased), installerDown}, retried},
 		{"no boot is seen, new permit", with{blindInstaller, reached(Erased)}, passes},
 		{"no boot is seen, old permit", with{blindInstaller, decidedLongAgo, reached(Erased)}, refused},
-	} {
+	}
+
+	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			s, ctx := newScene(t, tt.changes...)
-			err := s.UnderPermit(lifecycle.Step{Effect: lifecycle.OneShot}).Precondition(ctx)
+			f, ctx := newFixture(t, tt.changes...)
+
+			err := f.UnderPermit(lifecycle.Step{Effect: lifecycle.OneShot}).Precondition(ctx)
+
 			require.Equal(t, tt.want, lifecycle.KindOf(err), "%v", err)
 		})
 	}
 }
 
 func TestGuardKeepsTheChecksOfAStep(t *testing.T) {
-	s, ctx := newScene(t, granted)
-	for _, guard := range []func(lifecycle.Step) lifecycle.Step{s.BeforeChange, s.UnderPermit} {
+	f, ctx := newFixture(t, granted)
+
+	for _, guard := range []func(lifecycle.Step) lifecycle.Step{f.BeforeChange, f.UnderPermit} {
 		require.Nil(t, guard(lifecycle.Step{Effect: lifecycle.Read}).Precondition)
 		deny := func(context.Context) error { return lifecycle.Denied }
 		guarded := guard(lifecycle.Step{Effect: lifecycle.OneShot, Precondition: deny})
@@ -140,102 +198,124 @@ func TestGuardKeepsTheChecksOfAStep(t *testing.T) {
 }
 
 func TestPermitIsCheckedAfterTheChecksOfAStep(t *testing.T) {
-	s, ctx := newScene(t, granted)
-	overtake := func(ctx context.Context) error { return s.Log.append(ctx, Permit{Serial: 4, Run: "later"}) }
-	guarded := s.UnderPermit(lifecycle.Step{Effect: lifecycle.Idempotent, Precondition: overtake})
+	f, ctx := newFixture(t, granted)
+	overtake := func(ctx context.Context) error { return f.Log.append(ctx, Permit{Serial: 4, Run: "later"}) }
+	guarded := f.UnderPermit(lifecycle.Step{Effect: lifecycle.Idempotent, Precondition: overtake})
+
 	require.ErrorIs(t, guarded.Precondition(ctx), errLaterPermit)
 }
 
 func TestOvertakenRunFindsNoStepDone(t *testing.T) {
-	for name, tt := range map[string]struct {
+	tests := map[string]struct {
 		changes with
 		want    error
 	}{
 		"own permit":   {with{granted}, nil},
 		"later permit": {with{overtaken}, errLaterPermit},
 		"dry run":      {with{overtaken, dryRun}, nil},
-	} {
-		s, ctx := newScene(t, tt.changes...)
-		found := func(context.Context) (bool, error) { return true, nil }
-		isDone, err := s.UnderPermit(lifecycle.Step{Effect: lifecycle.OneShot, Done: found}).Done(ctx)
-		require.ErrorIs(t, err, tt.want, name)
-		require.Equal(t, tt.want == nil, isDone, name)
+	}
+
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			f, ctx := newFixture(t, tt.changes...)
+			found := func(context.Context) (bool, error) { return true, nil }
+
+			isDone, err := f.UnderPermit(lifecycle.Step{Effect: lifecycle.OneShot, Done: found}).Done(ctx)
+
+			require.ErrorIs(t, err, tt.want)
+			require.Equal(t, tt.want == nil, isDone)
+		})
 	}
 }
 
 func TestResumedRunGivesUpOnAnUnreachableNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, ctx := newScene(t, resumed, unreachable)
+		f, ctx := newFixture(t, resumed, unreachable)
+
 		for _, want := range []lifecycle.Kind{retried, retried, refused} {
-			require.Equal(t, want, lifecycle.KindOf(s.checkNotOvertaken(ctx)))
+			require.Equal(t, want, lifecycle.KindOf(f.checkNotOvertaken(ctx)))
 			time.Sleep(machine.ProbeTimeout / 2)
 		}
 	})
 }
 
 func TestResumedRunAsksTheNodeOnce(t *testing.T) {
-	s, ctx := newScene(t, resumed)
-	require.NoError(t, s.checkNotOvertaken(ctx))
-	unreachable(s)
-	require.NoError(t, s.checkNotOvertaken(ctx))
+	f, ctx := newFixture(t, resumed)
+	require.NoError(t, f.checkNotOvertaken(ctx))
+
+	unreachable(f)
+	require.NoError(t, f.checkNotOvertaken(ctx))
 }
 
 func TestCanceledQuestionIsAskedAgain(t *testing.T) {
-	s, ctx := newScene(t, resumed)
+	f, ctx := newFixture(t, resumed)
 	canceled, cancel := context.WithCancel(ctx)
 	cancel()
-	require.ErrorIs(t, s.checkNotOvertaken(canceled), context.Canceled)
-	reinstalled(s)
-	require.ErrorIs(t, s.checkNotOvertaken(ctx), errLaterInstallation)
+	require.ErrorIs(t, f.checkNotOvertaken(canceled), context.Canceled)
+
+	reinstalled(f)
+	require.ErrorIs(t, f.checkNotOvertaken(ctx), errLaterInstallation)
 }
 
 func TestOnlyThePlannedInstallationCountsAsSeen(t *testing.T) {
-	for name, tt := range map[string]struct {
+	tests := map[string]struct {
 		changes with
 		want    bool
 	}{
 		"responds":             {nil, true},
-		"seen by the log":      {with{unreachable, func(s *scene) { s.entry.LastSeen = time.Now() }}, true},
+		"seen by the log":      {with{unreachable, func(f *fixture) { f.entry.LastSeen = time.Now() }}, true},
 		"unreachable":          {with{unreachable}, false},
 		"another machine":      {with{otherMachine}, false},
 		"another installation": {with{reinstalled}, false},
-	} {
-		s, ctx := newScene(t, append(with{seenLongAgo, granted, resumed, began("reboot")}, tt.changes...)...)
-		require.NoError(t, s.checkNotOvertaken(ctx), name)
-		require.Equal(t, tt.want, s.Current().WasSeenRecently(), name)
+	}
+
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			f, ctx := newFixture(t, append(with{seenLongAgo, granted, resumed, stepBegun("reboot")}, tt.changes...)...)
+
+			require.NoError(t, f.checkNotOvertaken(ctx))
+			require.Equal(t, tt.want, f.Current().WasSeenRecently())
+		})
 	}
 }
 
 func TestCurrentIsNeverThePermitOfAnotherRun(t *testing.T) {
-	s, ctx := newScene(t)
-	require.NoError(t, s.refreshNewest(ctx))
-	require.Equal(t, *s.Grant, s.Current())
+	f, ctx := newFixture(t)
+	require.NoError(t, f.refreshNewest(ctx))
+	require.Equal(t, *f.Grant, f.Current())
 }
 
 func TestGuardNoticesAnEmptiedLog(t *testing.T) {
-	s, ctx := newScene(t, granted)
-	require.NoError(t, s.checkPermit(ctx))
-	require.NoError(t, s.store.Delete(ctx, s.Log.keyOf(3)))
-	require.ErrorIs(t, s.checkPermit(ctx), refused)
-	s.store.GetErr = retried // an outage is no loss
-	require.ErrorIs(t, s.checkPermit(ctx), retried)
+	f, ctx := newFixture(t, granted)
+	require.NoError(t, f.checkPermit(ctx))
+
+	require.NoError(t, f.store.Delete(ctx, f.Log.keyOf(3)))
+	require.ErrorIs(t, f.checkPermit(ctx), refused)
+
+	f.store.GetErr = retried // an outage is no loss
+	require.ErrorIs(t, f.checkPermit(ctx), retried)
 }
 
 func TestOtherRunHoldsPermit(t *testing.T) {
-	for name, tt := range map[string]struct {
+	tests := map[string]struct {
 		changes with
 		want    bool
 	}{
-		"later run has armed":         {with{logged(4, "later", Armed)}, true},
-		"later run has erased":        {with{logged(4, "later", Erased)}, true},
+		"later run has armed":         {with{newestEntry(4, "later", Armed)}, true},
+		"later run has erased":        {with{newestEntry(4, "later", Erased)}, true},
 		"later run has only a grant":  {with{overtaken}, false},
-		"later run has installed":     {with{logged(4, "later", Spent)}, false},
-		"earlier run has armed":       {with{logged(2, "earlier", Armed)}, false},
-		"own permit, journal rewound": {with{reached(Armed), rewound}, false},
-		"store down":                  {with{logged(4, "later", Armed), storeDown}, false},
-		"dry run":                     {with{logged(4, "later", Armed), dryRun}, false},
-	} {
-		s, ctx := newScene(t, tt.changes...)
-		require.Equal(t, tt.want, s.OtherRunHoldsPermit(ctx), name)
+		"later run has installed":     {with{newestEntry(4, "later", Spent)}, false},
+		"earlier run has armed":       {with{newestEntry(2, "earlier", Armed)}, false},
+		"own permit, journal rewound": {with{reached(Armed), journalRewound}, false},
+		"store down":                  {with{newestEntry(4, "later", Armed), storeDown}, false},
+		"dry run":                     {with{newestEntry(4, "later", Armed), dryRun}, false},
+	}
+
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			f, ctx := newFixture(t, tt.changes...)
+
+			require.Equal(t, tt.want, f.OtherRunHoldsPermit(ctx))
+		})
 	}
 }

@@ -13,35 +13,53 @@ import (
 )
 
 func TestReadReportsBootsUnderThePermit(t *testing.T) {
-	refusedOrder := func(order string) func(*scene) {
-		return func(s *scene) { s.Log.IsRefused = func(_ context.Context, run string) bool { return run == order } }
+	refusedOrder := func(order string) func(*fixture) {
+		return func(f *fixture) { f.Log.IsRefused = func(_ context.Context, run string) bool { return run == order } }
 	}
-	unknown := func(s *scene) { s.entry.Installation = Unknown }
-	for _, tt := range []struct {
+	unknown := func(f *fixture) { f.entry.Installation = Unknown }
+	tests := []struct {
 		name      string
 		changes   with
 		hasBooted bool
 		err       error
 	}{
-		{"no boot", with{granted}, false, nil},
-		{"boot", with{granted, fetched}, true, nil},
-		{"installer has lost its history", with{granted, func(s *scene) { s.fetch-- }}, true, nil},
-		{"no permit", with{logged(0, "", ""), fetched}, false, nil},
-		{"spent", with{spent, fetched}, false, nil},
-		{"order refused", with{granted, fetched, refusedOrder("run")}, false, nil},
-		{"another order refused", with{granted, fetched, refusedOrder("earlier")}, true, nil},
-		{"order refused, installation unknown", with{granted, fetched, refusedOrder("run"), unknown}, true, nil},
-		{"no installer", with{granted, func(s *scene) { s.Log.LastFetch = nil }}, true, nil},
-		{"installer sees no boots", with{blindInstaller, granted}, true, nil},
-		{"installer down", with{granted, installerDown}, true, retried},
-		{"listing fails", with{storeDown}, false, retried},
-		{"opening fails", with{func(s *scene) { s.store.GetErr = retried }}, false, retried},
-		{"reading fails", with{func(s *scene) { s.store.ReadErr = retried }}, false, retried},
-	} {
-		s, ctx := newScene(t, tt.changes...)
-		state, err := s.Log.Read(ctx)
-		require.ErrorIs(t, err, tt.err, tt.name)
-		require.Equal(t, tt.hasBooted, state.HasBooted, tt.name)
+		{name: "no boot", changes: with{granted}},
+		{name: "boot", changes: with{granted, bootScriptFetched}, hasBooted: true},
+		{
+			name:      "installer has lost its history",
+			changes:   with{granted, func(f *fixture) { f.fetch-- }},
+			hasBooted: true,
+		},
+		{name: "no permit", changes: with{newestEntry(0, "", ""), bootScriptFetched}},
+		{name: "spent", changes: with{spent, bootScriptFetched}},
+		{name: "order refused", changes: with{granted, bootScriptFetched, refusedOrder("run")}},
+		{
+			name:      "another order refused",
+			changes:   with{granted, bootScriptFetched, refusedOrder("earlier")},
+			hasBooted: true,
+		},
+		{
+			name:      "order refused, installation unknown",
+			changes:   with{granted, bootScriptFetched, refusedOrder("run"), unknown},
+			hasBooted: true,
+		},
+		{name: "no installer", changes: with{granted, func(f *fixture) { f.Log.LastFetch = nil }}, hasBooted: true},
+		{name: "installer sees no boots", changes: with{blindInstaller, granted}, hasBooted: true},
+		{name: "installer down", changes: with{granted, installerDown}, hasBooted: true, err: retried},
+		{name: "listing fails", changes: with{storeDown}, err: retried},
+		{name: "opening fails", changes: with{func(f *fixture) { f.store.GetErr = retried }}, err: retried},
+		{name: "reading fails", changes: with{func(f *fixture) { f.store.ReadErr = retried }}, err: retried},
+	}
+
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			f, ctx := newFixture(t, tt.changes...)
+
+			state, err := f.Log.Read(ctx)
+
+			require.ErrorIs(t, err, tt.err)
+			require.Equal(t, tt.hasBooted, state.HasBooted)
+		})
 	}
 }
 
@@ -51,38 +69,47 @@ func TestDamagedEntries(t *testing.T) {
 	format := func(permit, summed string) string {
 		return fmt.Sprintf(`{"permit":%s,"sha256":%q}`, permit, checksum([]byte(summed)))
 	}
-	for name, text := range map[string]string{
+	tests := map[string]string{
 		"torn":             format(intact, intact)[:50],
 		"wrong sum":        format(intact, misplaced),
 		"malformed entry":  `{"sha256":1,` + format(intact, intact)[1:],
 		"malformed permit": format(mistyped, mistyped),
 		"copy of another":  format(misplaced, misplaced),
-	} {
-		s, ctx := newScene(t)
-		s.store.Objects[s.Log.keyOf(3)] = text
-		damaged := s.readEntry(t)
-		require.Equal(t, Permit{Serial: 3, Stage: Damaged}, damaged, name)
+	}
 
-		s.store.Objects[s.Log.keyOf(3)] = format(intact, intact)
-		repaired, err := s.Log.readNewest(ctx, damaged)
-		require.NoError(t, err)
-		require.Equal(t, Erased, repaired.Stage, name)
+	for name, text := range tests {
+		t.Run(name, func(t *testing.T) {
+			f, ctx := newFixture(t)
+			f.store.Objects[f.Log.keyOf(3)] = text
+			damaged := f.readEntry(t)
+			require.Equal(t, Permit{Serial: 3, Stage: Damaged}, damaged)
+
+			f.store.Objects[f.Log.keyOf(3)] = format(intact, intact)
+			repaired, err := f.Log.readNewest(ctx, damaged)
+			require.NoError(t, err)
+			require.Equal(t, Erased, repaired.Stage)
+		})
 	}
 }
 
 func TestAppendAcceptsOnlyItsOwnDuplicate(t *testing.T) {
-	for name, tt := range map[string]struct {
+	tests := map[string]struct {
 		entry        Permit
 		putErr, want error
 	}{
-		"repeated request": {Permit{Serial: 3, Run: "run", Stage: Granted}, nil, nil},
-		"another run":      {Permit{Serial: 3, Run: "later", Stage: Granted}, nil, lifecycle.Conflict},
-		"another stage":    {Permit{Serial: 3, Run: "run", Stage: Erased}, nil, lifecycle.Conflict},
-		"store down":       {Permit{Serial: 4, Run: "run", Stage: Granted}, retried, retried},
-	} {
-		s, ctx := newScene(t, granted)
-		s.store.PutErr = tt.putErr
-		require.ErrorIs(t, s.Log.append(ctx, tt.entry), tt.want, name)
+		"repeated request": {entry: Permit{Serial: 3, Run: "run", Stage: Granted}, want: nil},
+		"another run":      {entry: Permit{Serial: 3, Run: "later", Stage: Granted}, want: lifecycle.Conflict},
+		"another stage":    {entry: Permit{Serial: 3, Run: "run", Stage: Erased}, want: lifecycle.Conflict},
+		"store down":       {entry: Permit{Serial: 4, Run: "run", Stage: Granted}, putErr: retried, want: retried},
+	}
+
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			f, ctx := newFixture(t, granted)
+			f.store.PutErr = tt.putErr
+
+			require.ErrorIs(t, f.Log.append(ctx, tt.entry), tt.want)
+		})
 	}
 }
 
@@ -91,13 +118,15 @@ func TestNewestSerials(t *testing.T) {
 	for _, key := range []string{"w1/00000010.json", "w1/9.json", "w2/00000001.json", "w3/notes"} {
 		store.Objects[rootPrefix+key] = ""
 	}
+
 	serials, err := NewestSerials(t.Context(), store)
+
 	require.NoError(t, err)
 	require.Equal(t, map[string]int{"w1": 10, "w2": 1}, serials)
 }
 
 func TestCheckStore(t *testing.T) {
-	for name, tt := range map[string]struct {
+	tests := map[string]struct {
 		store  *stub.Store
 		wanted []string
 		want   error
@@ -108,10 +137,15 @@ func TestCheckStore(t *testing.T) {
 		"not mounted":      {&stub.Store{}, []string{stub.StoreID}, refused},
 		"new":              {&stub.Store{}, nil, ErrNewStore},
 		"down":             {&stub.Store{GetErr: retried}, nil, retried},
-	} {
-		id, err := CheckStore(t.Context(), tt.store, tt.wanted...)
-		require.ErrorIs(t, err, tt.want, name)
-		require.Equal(t, errors.Is(tt.want, ErrNewStore), errors.Is(err, ErrNewStore), name)
-		require.Equal(t, tt.want == nil, id == stub.StoreID, name)
+	}
+
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			id, err := CheckStore(t.Context(), tt.store, tt.wanted...)
+
+			require.ErrorIs(t, err, tt.want)
+			require.Equal(t, errors.Is(tt.want, ErrNewStore), errors.Is(err, ErrNewStore))
+			require.Equal(t, tt.want == nil, id == stub.StoreID)
+		})
 	}
 }

@@ -12,93 +12,153 @@ import (
 func image(version string) *machine.Image { return &machine.Image{Path: "os", Version: version} }
 
 func TestIsReplacedBy(t *testing.T) {
-	for _, tt := range []struct {
+	tests := []struct {
 		name, installed, wiped, cloudInit string
 		isUnreachable, want               bool
 	}{
-		{"new installation", "200", "", "finished", false, true},
-		{"live system", "", "", "finished", false, false},
-		{"old installation", "50", "", "finished", false, false},
-		{"wiped", "200", "run", "finished", false, false},
-		{"first boot runs", "200", "", "running", false, false},
-		{"slow clock", "99", "", "finished", false, true},
-		{"unreachable node, older than the permit", "99", "", "finished", true, false},
-		{"unreachable node, as old as the permit", "100", "", "finished", true, true},
-	} {
-		p := Permit{Installation: "50", Time: time.Unix(100, 5), Unreachable: tt.isUnreachable}
-		id := machine.Identity{Installed: tt.installed, Wiped: tt.wiped, CloudInit: tt.cloudInit}
-		require.Equal(t, tt.want, p.IsReplacedBy(id), tt.name)
+		{name: "new installation", installed: "200", cloudInit: "finished", want: true},
+		{name: "live system", cloudInit: "finished", want: false},
+		{name: "old installation", installed: "50", cloudInit: "finished", want: false},
+		{name: "wiped", installed: "200", wiped: "run", cloudInit: "finished", want: false},
+		{name: "first boot runs", installed: "200", cloudInit: "running", want: false},
+		{name: "slow clock", installed: "99", cloudInit: "finished", want: true},
+		{
+			name:          "unreachable node, older than the permit",
+			installed:     "99",
+			cloudInit:     "finished",
+			isUnreachable: true,
+			want:          false,
+		},
+		{
+			name:          "unreachable node, as old as the permit",
+			installed:     "100",
+			cloudInit:     "finished",
+			isUnreachable: true,
+			want:          true,
+		},
+	}
+
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			p := Permit{Installation: "50", Time: time.Unix(100, 5), Unreachable: tt.isUnreachable}
+			id := machine.Identity{Installed: tt.installed, Wiped: tt.wiped, CloudInit: tt.cloudInit}
+
+			require.Equal(t, tt.want, p.IsReplacedBy(id))
+		})
 	}
 }
 
 func TestSpentBy(t *testing.T) {
-	p, id := Permit{Serial: 4, Grant: 3, Job: "job", After: image("1")}, machine.Identity{Installed: "new"}
+	p := Permit{Serial: 4, Grant: 3, Job: "job", After: image("1")}
+	id := machine.Identity{Installed: "new"}
+
 	require.Equal(t, Permit{
 		Serial: 5, Grant: 3, Stage: Spent, Job: "job", After: image("1"),
 		Newest: Installation{ID: "new", Grant: 3, Job: "job", Serial: 5, SeenBy: "later"},
 	}, p.SpentBy(id, "later"))
+
 	id.Booted.Image = *image("2")
 	require.Equal(t, image("2"), p.SpentBy(id, "later").After)
 }
 
 func TestVerifiesImage(t *testing.T) {
-	for _, tt := range []struct {
+	tests := []struct {
 		name          string
 		stage         Stage
 		installed     string
 		after, wanted *machine.Image
 		want          bool
 	}{
-		{"the image", Spent, "new", image("1"), image("1"), true},
-		{"any image", Spent, "new", nil, nil, true},
-		{"another image", Spent, "new", image("1"), image("2"), false},
-		{"unknown image", Spent, "new", nil, image("1"), false},
-		{"not spent", Armed, "new", image("1"), image("1"), false},
-		{"another installation", Spent, "other", image("1"), image("1"), false},
-	} {
-		p := Permit{Stage: tt.stage, After: tt.after, Newest: Installation{ID: "new"}}
-		require.Equal(t, tt.want, p.ConfirmsImage(machine.Identity{Installed: tt.installed}, tt.wanted), tt.name)
+		{name: "the image", stage: Spent, installed: "new", after: image("1"), wanted: image("1"), want: true},
+		{name: "any image", stage: Spent, installed: "new", want: true},
+		{name: "another image", stage: Spent, installed: "new", after: image("1"), wanted: image("2"), want: false},
+		{name: "unknown image", stage: Spent, installed: "new", wanted: image("1"), want: false},
+		{name: "not spent", stage: Armed, installed: "new", after: image("1"), wanted: image("1"), want: false},
+		{
+			name:      "another installation",
+			stage:     Spent,
+			installed: "other",
+			after:     image("1"),
+			wanted:    image("1"),
+			want:      false,
+		},
+	}
+
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			p := Permit{Stage: tt.stage, After: tt.after, Newest: Installation{ID: "new"}}
+
+			require.Equal(t, tt.want, p.ConfirmsImage(machine.Identity{Installed: tt.installed}, tt.wanted))
+		})
 	}
 }
 
 func TestHasNothingToLose(t *testing.T) {
 	recently := time.Now().Add(-3 * time.Hour)
-	require.True(t, State{Permit{Stage: Erased, LastSeen: recently}, false}.HasNothingToLose())
-	for name, state := range map[string]State{
-		"only armed":    {Permit{Stage: Armed, LastSeen: recently}, false},
-		"booted":        {Permit{Stage: Erased, LastSeen: recently}, true},
-		"seen long ago": {Permit{Stage: Erased, LastSeen: longAgo()}, false},
-	} {
-		require.False(t, state.HasNothingToLose(), name)
+	require.True(t, State{Permit: Permit{Stage: Erased, LastSeen: recently}}.HasNothingToLose())
+
+	tests := map[string]State{
+		"only armed":    {Permit: Permit{Stage: Armed, LastSeen: recently}},
+		"booted":        {Permit: Permit{Stage: Erased, LastSeen: recently}, HasBooted: true},
+		"seen long ago": {Permit: Permit{Stage: Erased, LastSeen: longAgo()}},
+	}
+
+	for name, state := range tests {
+		t.Run(name, func(t *testing.T) {
+			require.False(t, state.HasNothingToLose())
+		})
 	}
 }
 
 func TestMayHaveErased(t *testing.T) {
 	type response = machine.Identity
-	for _, tt := range []struct {
+	tests := []struct {
 		name      string
 		stage     Stage
 		hasBooted bool
 		id        response
 		want      bool
 	}{
-		{"spent", Spent, false, response{}, true},
-		{"erased", Erased, false, response{}, true},
-		{"granted", Granted, true, response{}, false},
-		{"wipe without an entry", Granted, false, response{Boot: "b", Installed: "old", Wiped: "run"}, true},
-		{"armed", Armed, false, response{}, false},
-		{"booted, and unreachable", Armed, true, response{Installed: "old"}, true},
-		{"booted the old system", Armed, true, response{Boot: "b", Installed: "old"}, false},
-		{"booted a new system", Armed, true, response{Boot: "b", Installed: "new"}, true},
-	} {
-		state := State{Permit{Stage: tt.stage, Installation: "old"}, tt.hasBooted}
-		require.Equal(t, tt.want, state.MayHaveErased(tt.id), tt.name)
+		{name: "spent", stage: Spent, id: response{}, want: true},
+		{name: "erased", stage: Erased, id: response{}, want: true},
+		{name: "granted", stage: Granted, hasBooted: true, id: response{}, want: false},
+		{
+			name:  "wipe without an entry",
+			stage: Granted,
+			id:    response{Boot: "b", Installed: "old", Wiped: "run"},
+			want:  true,
+		},
+		{name: "armed", stage: Armed, id: response{}, want: false},
+		{name: "booted, and unreachable", stage: Armed, hasBooted: true, id: response{Installed: "old"}, want: true},
+		{
+			name:      "booted the old system",
+			stage:     Armed,
+			hasBooted: true,
+			id:        response{Boot: "b", Installed: "old"},
+			want:      false,
+		},
+		{
+			name:      "booted a new system",
+			stage:     Armed,
+			hasBooted: true,
+			id:        response{Boot: "b", Installed: "new"},
+			want:      true,
+		},
+	}
+
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			state := State{Permit{Stage: tt.stage, Installation: "old"}, tt.hasBooted}
+
+			require.Equal(t, tt.want, state.MayHaveErased(tt.id))
+		})
 	}
 }
 
 func TestLastImageChange(t *testing.T) {
-	earlier, from, to := &ImageChange{Job: "earlier"}, image("1"), image("2")
-	for name, tt := range map[string]struct {
+	earlier := &ImageChange{Job: "earlier"}
+	from, to := image("1"), image("2")
+	tests := map[string]struct {
 		permit Permit
 		want   *ImageChange
 	}{
@@ -108,9 +168,14 @@ func TestLastImageChange(t *testing.T) {
 		"new image unknown": {Permit{Stage: Spent, Before: from}, earlier},
 		"rollback":          {Permit{Stage: Spent, Before: from, After: to, RollsBack: true}, earlier},
 		"nothing erased":    {Permit{Stage: Granted, Before: from, After: to}, earlier},
-	} {
-		tt.permit.EarlierChange = earlier
-		require.Equal(t, tt.want, State{Permit: tt.permit}.LastImageChange(machine.Identity{}), name)
+	}
+
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			tt.permit.EarlierChange = earlier
+
+			require.Equal(t, tt.want, State{Permit: tt.permit}.LastImageChange(machine.Identity{}))
+		})
 	}
 }
 
