@@ -50,7 +50,8 @@ func scan(t *testing.T, runner lifecycle.Runner, scope unsaved.Scope) unsaved.Re
 }
 
 func TestScriptAndFakeFindTheSameFiles(t *testing.T) {
-	root, cluster := newLocalRoot(t, ""), fakes.NewCluster(t, fakes.Layout{Kubeadm: true, Masters: 1, Workers: 1})
+	root := newLocalRoot(t, "")
+	cluster := fakes.NewCluster(t, fakes.Layout{Kubeadm: true, Masters: 1, Workers: 1})
 	for name, text := range map[string]string{
 		"/var/lib/postgresql/15/base": "rows", "/var/lib/postgresql/version": "15", "/var/lib/private/vault/a": "x",
 		"/key": "x", "/opt/a\nb\xff/c\td": "x", "/usr/local/pgsql/a": "x", "/var/library/a": "x",
@@ -77,6 +78,7 @@ func TestScriptAndFakeFindTheSameFiles(t *testing.T) {
 		oneFile("/usr/local/pgsql", "a"), {Path: "/var/lib/postgresql", Files: 2, Bytes: 6, Largest: "15/base"},
 		oneFile("/var/lib/private/vault", "a"), oneFile("/var/library", "a"),
 	}}
+
 	require.Equal(t, want, scan(t, root, scope))
 	require.Equal(t, want, scan(t, cluster.Exec(), scope))
 	require.Equal(t, want, want.Rescope(scope))
@@ -91,6 +93,7 @@ tmpfs /mnt/* tmpfs rw 0 0
 	for _, dir := range []string{"a [1]", "image", "*", "local"} {
 		root.write(t, "/mnt/"+dir+"/a", "x")
 	}
+
 	want := []unsaved.Location{{Path: "/mnt/local", Files: 1, Bytes: 1, Largest: "a"}}
 	require.Equal(t, want, scan(t, root, unsaved.Scope{}).Locations)
 }
@@ -99,7 +102,9 @@ func TestErrorOfFindMakesTheReportIncomplete(t *testing.T) {
 	root := newLocalRoot(t, "")
 	root.roots = ". srv/db/complete/x"
 	root.write(t, "/srv/db/complete", "x")
+
 	report := scan(t, root, unsaved.Scope{})
+
 	require.False(t, report.Complete)
 	require.Len(t, report.Locations, 1)
 }
@@ -119,7 +124,7 @@ func TestDirectoryThatVanishesDuringTheScanIsIgnored(t *testing.T) {
 
 func TestVanishedDirectoryHidesNoOtherFailure(t *testing.T) {
 	const vanished = "find: '/srv/build': No such file or directory\n"
-	for name, find := range map[string]struct{ stderr, end string }{
+	tests := map[string]struct{ stderr, end string }{
 		"I/O error":         {vanished + "find: '/srv/db': Input/output error\n", "exit 1"},
 		"permission denied": {"find: '/srv/db': Permission denied\n" + vanished, "exit 1"},
 		"killed":            {vanished, "kill -PIPE $$"},
@@ -127,7 +132,9 @@ func TestVanishedDirectoryHidesNoOtherFailure(t *testing.T) {
 		"traversal aborted": {
 			"find: failed to read file names from file system at or below '/': No such file or directory\n", "exit 1",
 		},
-	} {
+	}
+
+	for name, find := range tests {
 		t.Run(name, func(t *testing.T) {
 			bin := t.TempDir()
 			script := "#!/bin/sh\ncat >&2 <<EOF\n" + find.stderr + "EOF\n" + find.end
