@@ -20,6 +20,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 )
 
+// oneVolume is a Kubernetes API with a single PersistentVolume, which is bound by default.
 type oneVolume struct {
 	kube.API
 	spec, phase string
@@ -57,7 +58,7 @@ func csi(driver, handle, key, value string) string {
 
 var labels = map[string]string{"kubernetes.io/hostname": "host-7", "zone": "a", "rack": "12"}
 
-// newQuery is for a node that prints the response, or is unreachable without one.
+// newQuery returns a query of a node that prints the response. With "", the node is unreachable.
 func newQuery(api oneVolume, response string) Query {
 	const mounts = "mount / ext4\nmount /srv xfs\nmount /var xfs\nmount /net nfs4\nmount /ram tmpfs\n" +
 		"mount /dev devtmpfs\nmount /mnt/a\\x20b xfs\nmount /srv/outer/inner xfs\n"
@@ -66,6 +67,7 @@ func newQuery(api oneVolume, response string) Query {
 	if response == "" {
 		return q
 	}
+
 	q.Machine.BootID = "b"
 	q.Machine.Exec = stub.Runner(func(cmd lifecycle.Command) (string, error) {
 		_, err := io.WriteString(cmd.Stdout, mounts+response+"\n")
@@ -91,92 +93,133 @@ func TestLossOfAVolume(t *testing.T) {
 	}
 	const discards = `, "persistentVolumeReclaimPolicy": "Delete"`
 	topolvm := func(handle string) string { return csi("topolvm.io", handle, "topology.topolvm.io/node", "n1") }
-	for name, tt := range map[string]struct{ spec, phase, response, want string }{
-		"on the root":              {local("/v"), "", "data /v", "the claim shop/db loses its data at /v"},
-		"saved":                    {local("/saved"), "", "data /saved", ""},
-		"absent":                   {local("/v"), "", "absent /v", ""},
-		"bound and empty":          {local("/v") + discards, "", "empty /v", "loses"},
-		"unbound and empty":        {local("/v"), "Available", "empty /v", ""},
-		"unbound with data":        {local("/v"), "Available", "data /v", "unclaimed"},
-		"retained":                 {local("/v"), "Released", "data /v", "deleted claim shop/db"},
-		"discarded":                {local("/v") + discards, "Released", "data /v", ""},
-		"in memory":                {local("/ram"), "", "data /ram", ""},
-		"mount returns":            {local("/srv/v"), "", "data /srv/v", ""},
-		"beside the mount":         {local("/srv2"), "", "data /srv2", "loses"},
-		"mount is lost":            {local("/var/v"), "", "data /var/v", "mount /var"},
-		"saved from the mount":     {local("/var/saved"), "", "data /var/saved", ""},
-		"bind mount is lost":       {local("/mnt/a b"), "", "data /mnt/a b", "mount /mnt/a b"},
-		"inner mount is lost":      {local("/srv/outer"), "", "data /srv/outer", "mount /srv/outer/inner"},
-		"not restored":             {local("/v"), "", "data /srv/outer/inner/saved", "loses"},
-		"NFS mount is lost":        {local("/net"), "", "data /net", "not mounted again"},
-		"link is lost":             {local("/v"), "", "link /v\ndata /srv/v", "link /v is erased"},
-		"link is saved":            {local("/saved"), "", "link /saved\ndata /srv/v", ""},
-		"link to the root":         {local("/srv/v"), "", "link /srv/v\ndata /v", "data at /v"},
-		"hostPath with data":       {hostPath("/v"), "", "data /v", "loses"},
-		"empty hostPath":           {hostPath("/v"), "", "empty /v", ""},
-		"another node's":           {hostPath("/v") + affinity("kubernetes.io/hostname", "n2"), "", "data /v", ""},
-		"logs":                     {hostPath("/var/log/"), "", "data /var/log", ""},
-		"socket":                   {hostPath("/v"), "", "special /v", ""},
-		"hostPath on NFS":          {hostPath("/net/v"), "", "data /net/v", ""},
-		"erased device":            {local("/dev/sda2"), "", "device /dev/sda2", "loses"},
-		"kept device":              {local("/dev/disk/x"), "", "link /dev/disk/x\ndevice /dev/sdb", ""},
-		"link to a device":         {local("/v"), "", "link /v\ndevice /dev/sdb", "link /v"},
-		"loop device":              {local("/dev/loop0"), "", "device /dev/loop0", "may lose"},
-		"kept logical volume":      {topolvm("pvc-1"), "", "unasked", ""},
-		"recorded and kept":        {topolvm("idle"), "", "", ""},
-		"recorded and erased":      {topolvm("old"), "", "", "loses"},
-		"no logical volume":        {topolvm("1"), "", "unasked", "may lose"},
-		"zonal disk":               {csi("ebs.csi.aws.com", "x", "zone", "a"), "", "", ""},
-		"RBD":                      {csi("rook-ceph.rbd.csi.ceph.com", "x", "node", "n1"), "", "", ""},
-		"NFS":                      {`"nfs": {"path": "/v"}`, "", "", ""},
-		"unreachable":              {local("/v"), "", "", "loses"},
-		"unreachable, kept":        {local("/srv/v"), "", "", ""},
-		"unreachable, unbound":     {local("/v"), "Available", "", ""},
-		"unreachable, hostPath":    {hostPath("/v"), "", "", "may have"},
-		"unreachable, block":       {local("/saved") + `, "volumeMode": "Block"`, "", "", "may lose"},
-		"unreachable, kept device": {local("/dev/disk/by-id/wwn-b-part1"), "", "", ""},
-	} {
-		found, err := Find(t.Context(), newQuery(oneVolume{spec: tt.spec, phase: tt.phase}, tt.response))
-		require.NoError(t, err, name)
-		var loss, remedy string
-		for _, v := range found {
-			loss, remedy = v.DescribeLoss(fate)
-			wipe := fate
-			wipe.ErasesAll = true
-			lossByWipe, _ := v.DescribeLoss(wipe)
-			require.True(t, lossByWipe != "" || fate.IsSaved(v.path), name)
-		}
-		require.Contains(t, loss, tt.want, name)
-		require.Equal(t, tt.want == "", loss == "", "%s: %s", name, loss)
-		require.Equal(t, tt.want == "", remedy == "", name)
+
+	tests := map[string]struct {
+		spec, phase string
+		response    string // what the node reports about the path; "" if it is unreachable
+		want        string // part of the description of the loss; "" if nothing is lost
+	}{
+		"on the root": {
+			spec:     local("/v"),
+			response: "data /v",
+			want:     "the claim shop/db loses its data at /v",
+		},
+		"saved":             {spec: local("/saved"), response: "data /saved", want: ""},
+		"absent":            {spec: local("/v"), response: "absent /v", want: ""},
+		"bound and empty":   {spec: local("/v") + discards, response: "empty /v", want: "loses"},
+		"unbound and empty": {spec: local("/v"), phase: "Available", response: "empty /v", want: ""},
+		"unbound with data": {spec: local("/v"), phase: "Available", response: "data /v", want: "unclaimed"},
+		"retained": {
+			spec:     local("/v"),
+			phase:    "Released",
+			response: "data /v",
+			want:     "deleted claim shop/db",
+		},
+		"discarded":            {spec: local("/v") + discards, phase: "Released", response: "data /v", want: ""},
+		"in memory":            {spec: local("/ram"), response: "data /ram", want: ""},
+		"mount returns":        {spec: local("/srv/v"), response: "data /srv/v", want: ""},
+		"beside the mount":     {spec: local("/srv2"), response: "data /srv2", want: "loses"},
+		"mount is lost":        {spec: local("/var/v"), response: "data /var/v", want: "mount /var"},
+		"saved from the mount": {spec: local("/var/saved"), response: "data /var/saved", want: ""},
+		"bind mount is lost":   {spec: local("/mnt/a b"), response: "data /mnt/a b", want: "mount /mnt/a b"},
+		"inner mount is lost": {
+			spec:     local("/srv/outer"),
+			response: "data /srv/outer",
+			want:     "mount /srv/outer/inner",
+		},
+		"not restored":       {spec: local("/v"), response: "data /srv/outer/inner/saved", want: "loses"},
+		"NFS mount is lost":  {spec: local("/net"), response: "data /net", want: "not mounted again"},
+		"link is lost":       {spec: local("/v"), response: "link /v\ndata /srv/v", want: "link /v is erased"},
+		"link is saved":      {spec: local("/saved"), response: "link /saved\ndata /srv/v", want: ""},
+		"link to the root":   {spec: local("/srv/v"), response: "link /srv/v\ndata /v", want: "data at /v"},
+		"hostPath with data": {spec: hostPath("/v"), response: "data /v", want: "loses"},
+		"empty hostPath":     {spec: hostPath("/v"), response: "empty /v", want: ""},
+		"another node's": {
+			spec:     hostPath("/v") + affinity("kubernetes.io/hostname", "n2"),
+			response: "data /v",
+			want:     "",
+		},
+		"logs":            {spec: hostPath("/var/log/"), response: "data /var/log", want: ""},
+		"socket":          {spec: hostPath("/v"), response: "special /v", want: ""},
+		"hostPath on NFS": {spec: hostPath("/net/v"), response: "data /net/v", want: ""},
+		"erased device":   {spec: local("/dev/sda2"), response: "device /dev/sda2", want: "loses"},
+		"kept device": {
+			spec:     local("/dev/disk/x"),
+			response: "link /dev/disk/x\ndevice /dev/sdb",
+			want:     "",
+		},
+		"link to a device":         {spec: local("/v"), response: "link /v\ndevice /dev/sdb", want: "link /v"},
+		"loop device":              {spec: local("/dev/loop0"), response: "device /dev/loop0", want: "may lose"},
+		"kept logical volume":      {spec: topolvm("pvc-1"), response: "unasked", want: ""},
+		"recorded and kept":        {spec: topolvm("idle"), want: ""},
+		"recorded and erased":      {spec: topolvm("old"), want: "loses"},
+		"no logical volume":        {spec: topolvm("1"), response: "unasked", want: "may lose"},
+		"zonal disk":               {spec: csi("ebs.csi.aws.com", "x", "zone", "a"), want: ""},
+		"RBD":                      {spec: csi("rook-ceph.rbd.csi.ceph.com", "x", "node", "n1"), want: ""},
+		"NFS":                      {spec: `"nfs": {"path": "/v"}`, want: ""},
+		"unreachable":              {spec: local("/v"), want: "loses"},
+		"unreachable, kept":        {spec: local("/srv/v"), want: ""},
+		"unreachable, unbound":     {spec: local("/v"), phase: "Available", want: ""},
+		"unreachable, hostPath":    {spec: hostPath("/v"), want: "may have"},
+		"unreachable, block":       {spec: local("/saved") + `, "volumeMode": "Block"`, want: "may lose"},
+		"unreachable, kept device": {spec: local("/dev/disk/by-id/wwn-b-part1"), want: ""},
+	}
+
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			found, err := Find(t.Context(), newQuery(oneVolume{spec: tt.spec, phase: tt.phase}, tt.response))
+			require.NoError(t, err)
+
+			var loss, remedy string
+			for _, v := range found {
+				loss, remedy = v.DescribeLoss(fate)
+
+				wipe := fate
+				wipe.ErasesAll = true
+				lossByWipe, _ := v.DescribeLoss(wipe)
+				require.True(t, lossByWipe != "" || fate.IsSaved(v.path), "only a saved volume survives a full wipe")
+			}
+
+			require.Contains(t, loss, tt.want)
+			require.Equal(t, tt.want == "", loss == "", loss)
+			require.Equal(t, tt.want == "", remedy == "")
+		})
 	}
 }
 
+// The fields say whether the affinity selects the node n1 when its labels are known, and when they
+// are not.
 func TestAffinity(t *testing.T) {
-	for text, want := range map[string][2]bool{ // with the labels, and without
-		"kubernetes.io/hostname In host-7":         {true, false},
-		"kubernetes.io/hostname In n1.example.com": {false, true},
-		"kubernetes.io/hostname In n10":            {false, false},
-		"metadata.name In n1":                      {true, true},
-		"metadata.name NotIn n1":                   {false, false},
-		"metadata.name In n1, pool In gone":        {true, true},
-		"zone In b a, rack Gt 9, rack Lt 100":      {true, true},
-		"zone In a, rack Gt 12":                    {false, true},
-		"zone NotIn a":                             {false, true},
-		"pool NotIn a, pool DoesNotExist":          {true, true},
-		"pool Exists":                              {false, true},
-	} {
-		var all term
-		for one := range strings.SplitSeq(text, ",") {
-			f := strings.Fields(one)
-			list := &all.MatchExpressions
-			if f[0] == nameField {
-				list = &all.MatchFields
+	tests := map[string]struct{ withLabels, withoutLabels bool }{
+		"kubernetes.io/hostname In host-7":         {withLabels: true},
+		"kubernetes.io/hostname In n1.example.com": {withoutLabels: true},
+		"kubernetes.io/hostname In n10":            {},
+		"metadata.name In n1":                      {withLabels: true, withoutLabels: true},
+		"metadata.name NotIn n1":                   {},
+		"metadata.name In n1, pool In gone":        {withLabels: true, withoutLabels: true},
+		"zone In b a, rack Gt 9, rack Lt 100":      {withLabels: true, withoutLabels: true},
+		"zone In a, rack Gt 12":                    {withoutLabels: true},
+		"zone NotIn a":                             {withoutLabels: true},
+		"pool NotIn a, pool DoesNotExist":          {withLabels: true, withoutLabels: true},
+		"pool Exists":                              {withoutLabels: true},
+	}
+
+	for text, want := range tests {
+		t.Run(text, func(t *testing.T) {
+			var all term
+			for one := range strings.SplitSeq(text, ",") {
+				f := strings.Fields(one)
+				list := &all.MatchExpressions
+				if f[0] == nameField {
+					list = &all.MatchFields
+				}
+				*list = append(*list, requirement{f[0], f[1], f[2:]})
 			}
-			*list = append(*list, requirement{f[0], f[1], f[2:]})
-		}
-		s := selector{[]term{{}, all}}
-		require.Equal(t, want, [2]bool{s.matches(node{"n1", labels}), s.matches(node{name: "n1"})}, text)
+
+			s := selector{[]term{{}, all}}
+			require.Equal(t, want.withLabels, s.matches(node{"n1", labels}))
+			require.Equal(t, want.withoutLabels, s.matches(node{name: "n1"}))
+		})
 	}
 }
 
@@ -184,6 +227,7 @@ func TestMissingEvidenceIsAnError(t *testing.T) {
 	_, err := Find(t.Context(), newQuery(oneVolume{err: lifecycle.Denied}, ""))
 	require.ErrorIs(t, err, lifecycle.Denied)
 	require.ErrorContains(t, err, "list persistentvolumes")
+
 	for _, spec := range []string{local("/v"), `"local": 1`} {
 		_, err = Find(t.Context(), newQuery(oneVolume{spec: spec}, "cut off"))
 		require.ErrorIs(t, err, lifecycle.Precondition)
@@ -194,27 +238,36 @@ func TestScriptResolvesPaths(t *testing.T) {
 	if _, err := exec.LookPath("findmnt"); err != nil {
 		t.Skip("findmnt is not installed")
 	}
+
 	dir, err := filepath.EvalSymlinks(t.TempDir())
 	require.NoError(t, err)
 	require.NoError(t, os.MkdirAll(dir+"/a b/*/.hidden", 0o700))
 	require.NoError(t, os.MkdirAll(dir+"/new/lost+found", 0o700))
 	require.NoError(t, os.Symlink("new/../a b", dir+"/near"))
 	require.NoError(t, os.Symlink(dir+"/near", dir+"/far"))
+
 	sh := stub.Runner(func(c lifecycle.Command) (string, error) {
 		cmd := exec.CommandContext(t.Context(), "/bin/sh", "-c", c.Script)
 		cmd.Stdin = strings.NewReader(strings.Join(c.Args, "\n") + "\n")
 		cmd.Stdout = c.Stdout
 		return "", cmd.Run()
 	})
-	for name, want := range map[string]location{
+
+	tests := map[string]location{
 		dir + "/far/*":  {state: stateData, path: dir + "/a b/*", links: []string{dir + "/far", dir + "/near"}},
 		dir + "/new":    {state: stateEmpty, path: dir + "/new"},
 		dir + "/no/dir": {state: stateAbsent, path: dir + "/no/dir"},
 		"/dev/null":     {state: stateSpecial, path: "/dev/null"},
-	} {
-		v := []Volume{{location: location{path: name}}}
-		require.NoError(t, locate(t.Context(), machine.Machine{Exec: sh}, v))
-		require.Equal(t, want, location{state: v[0].state, path: v[0].path, links: v[0].links})
-		require.Contains(t, v[0].mounts, "/proc")
+	}
+
+	for name, want := range tests {
+		t.Run(strings.TrimPrefix(name, dir), func(t *testing.T) {
+			v := []Volume{{location: location{path: name}}}
+
+			require.NoError(t, locate(t.Context(), machine.Machine{Exec: sh}, v))
+
+			require.Equal(t, want, location{state: v[0].state, path: v[0].path, links: v[0].links})
+			require.Contains(t, v[0].mounts, "/proc")
+		})
 	}
 }
