@@ -81,6 +81,7 @@ func (n node) meets(r requirement) bool {
 	case len(n.labels) == 0:
 		return true
 	}
+
 	switch r.Operator {
 	case "In":
 		return exists && slices.Contains(r.Values, value)

@@ -110,6 +110,7 @@ func parseLocations(listing string, expected int) (found []location) {
 			found = append(found, l)
 			links = nil
 		}
+
 		if len(targets) > maxMounts || len(found) > expected {
 			return nil
 		}
