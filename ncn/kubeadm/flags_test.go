@@ -25,8 +25,9 @@ const (
 // If LIFECYCLE_KUBEADM names a real kubeadm, that program renders the manifests of the join.
 func newMasterLab(t *testing.T) *lab {
 	l := newLab(t, lifecycle.Master)
-	l.serve()
+	l.putMasterFiles()
 	l.task.Outline.InService = true
+
 	require.NoError(t, os.CopyFS(l.dir+"/cluster/rendered", os.DirFS("testdata/rendered")))
 	for _, pod := range []string{"etcd", server, "kube-controller-manager", scheduler} {
 		text := l.read("cluster/rendered/" + pod + ".yaml")
@@ -52,7 +53,12 @@ func (l *lab) listLosses() ([]ncn.Loss, error) {
 
 func TestSettingsThatAJoinWouldDropAreLosses(t *testing.T) {
 	const next, image = "\n    - ", "\n    image:"
-	for name, c := range map[string]struct{ pod, from, to, add, lost string }{
+	tests := map[string]struct {
+		pod      string // default: the API server
+		from, to string // a replacement in the manifest
+		add      string // appended to the container's command
+		lost     string // the setting that must be reported
+	}{
 		"a plain master": {},
 		"a comment":      {add: "\n#- --v=2"},
 		"other spelling": {from: "--secure-port=8443", to: "--secure_port" + next + "'8443'"},
@@ -81,22 +87,28 @@ func TestSettingsThatAJoinWouldDropAreLosses(t *testing.T) {
 		"a sidecar":         {from: "\n  hostNetwork", to: "\n  - name: kms\n  hostNetwork", lost: "container/kms"},
 		"a wrapper":         {from: next + server, to: next + "hunter2", lost: "command"},
 		"a syntax error":    {add: "\n    args: hunter2", lost: "unparsed/manifest"},
-	} {
+	}
+
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			l, pod := newMasterLab(t), cmp.Or(c.pod, server)
-			l.editManifest(pod, c.from, c.to)
-			l.editManifest(pod, image, c.add+image)
+			l := newMasterLab(t)
+			pod := cmp.Or(tt.pod, server)
+			l.editManifest(pod, tt.from, tt.to)
+			l.editManifest(pod, image, tt.add+image)
+
 			var err error
 			l.task.Outline.Note, err = kubeadm.Note(t.Context(), l.task)
 			require.NoError(t, err)
 			losses, err := l.listLosses()
+
 			require.NoError(t, err)
-			if c.lost == "" {
+			if tt.lost == "" {
 				require.Empty(t, losses)
 			} else {
 				require.Len(t, losses, 1)
-				require.Equal(t, pod+"/"+c.lost, losses[0].ID)
+				require.Equal(t, pod+"/"+tt.lost, losses[0].ID)
 			}
+			// Values may be secrets, so only the names of settings are reported.
 			require.NotContains(t, fmt.Sprint(losses)+string(l.task.Outline.Note)+l.read("cluster/argv"), "hunter2")
 			left, _ := filepath.Glob(l.dir + "/n/run/lifecycle-render*")
 			require.Empty(t, left)
@@ -105,13 +117,20 @@ func TestSettingsThatAJoinWouldDropAreLosses(t *testing.T) {
 }
 
 func TestPlanSaysWhenFlagsAreNotCompared(t *testing.T) {
-	for _, outline := range []ncn.Outline{
-		{Erases: true}, {Erases: true, Reachable: true}, {Reachable: true, InService: true},
-	} {
-		l := newMasterLab(t)
-		l.editManifest(server, "=NodeRestriction", "=other")
-		l.task.Outline = outline
-		require.Equal(t, outline.Erases, strings.Contains(l.mustPlan().Summary, "not compared"))
+	tests := map[string]ncn.Outline{
+		"unreachable":       {Erases: true},
+		"not in service":    {Erases: true, Reachable: true},
+		"nothing is erased": {Reachable: true, InService: true},
+	}
+
+	for name, outline := range tests {
+		t.Run(name, func(t *testing.T) {
+			l := newMasterLab(t)
+			l.editManifest(server, "=NodeRestriction", "=other")
+			l.task.Outline = outline
+
+			require.Equal(t, outline.Erases, strings.Contains(l.mustPlan().Summary, "not compared"))
+		})
 	}
 }
 

@@ -21,8 +21,8 @@ import (
 
 const advertiseKey = "kubeadm.kubernetes.io/kube-apiserver.advertise-address.endpoint"
 
-// serve gives the node the files of a master that has joined.
-func (l *lab) serve() {
+// putMasterFiles gives the node the files of a master that has joined.
+func (l *lab) putMasterFiles() {
 	l.write("n/etc/kubernetes/kubelet.conf", "old")
 	l.write("n/var/lib/kubelet/kubeadm-flags.env", `KUBELET_KUBEADM_ARGS="--node-ip 10.1.0.3,fd00::3 `+
 		`--container-runtime-endpoint=unix:///gone.sock --manifest-url-header=pw:hunter2 --hostname-override=x"`)
@@ -33,7 +33,7 @@ func TestMasterJoinsAsTheSameNode(t *testing.T) {
 	l := newLab(t, lifecycle.Master)
 	l.cfg.IgnorePreflightErrors = []string{"Swap"}
 	l.task.Outline.Labels = map[string]string{"rack": "1"}
-	l.serve()
+	l.putMasterFiles()
 	note, err := kubeadm.Note(t.Context(), l.task)
 	require.NoError(t, err)
 	require.NotContains(t, string(note), "hunter2")
@@ -66,7 +66,9 @@ func TestWorkerGetsNoCertificateKey(t *testing.T) {
 	l := newLab(t, lifecycle.Worker)
 	l.setEndpoint("") // only a master needs one
 	step := l.mustPlan()
+
 	require.NoError(t, execute(t.Context(), step))
+
 	l.requireJoined(step)
 	require.NotContains(t, l.read("cluster/join.json"), "controlPlane")
 	require.NotContains(t, l.read("cluster/argv"), "upload-certs")
@@ -82,14 +84,16 @@ func TestDeadMasterGetsItsAddressesFromTheCluster(t *testing.T) {
 	}}}
 	step := l.mustPlan()
 	l.reinstall("second")
+
 	require.NoError(t, execute(t.Context(), step))
+
 	require.Contains(t, l.read("cluster/join.json"), `"advertiseAddress":"10.2.0.3"`)
 	require.Contains(t, l.read("cluster/join.json"), `{"name":"node-ip","value":"10.1.0.3"}`)
 }
 
 func TestPlanRefusesANodeThatCouldNotJoin(t *testing.T) {
 	endpoint := func(text string) func(*lab) { return func(l *lab) { l.setEndpoint(text) } }
-	for name, c := range map[string]struct {
+	tests := map[string]struct {
 		change func(*lab)
 		want   lifecycle.Kind
 	}{
@@ -117,17 +121,21 @@ func TestPlanRefusesANodeThatCouldNotJoin(t *testing.T) {
 		"all beside another check": {
 			func(l *lab) { l.cfg.IgnorePreflightErrors = []string{"all", "Swap"} }, lifecycle.Invalid,
 		},
-	} {
+	}
+
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			l := newLab(t, lifecycle.Master)
-			l.serve()
-			c.change(l)
+			l.putMasterFiles()
+			tt.change(l)
 			l.intercept = func(cmd lifecycle.Command, send func() error) error {
 				require.True(t, cmd.ReadOnly, cmd.Name)
 				return send()
 			}
+
 			_, err := l.plan()
-			require.Equal(t, c.want, lifecycle.KindOf(err), err)
+
+			require.Equal(t, tt.want, lifecycle.KindOf(err), err)
 		})
 	}
 }
@@ -138,6 +146,7 @@ func TestFailedJoinShowsNoSecretsAndIsRepeated(t *testing.T) {
 			l := newLab(t, lifecycle.Master)
 			step := l.mustPlan()
 			l.write("cluster/fail-"+phase, "")
+
 			err := execute(t.Context(), step)
 			require.ErrorContains(t, err, "phase "+phase)
 			l.requireNoSecrets(err.Error())
@@ -160,11 +169,14 @@ func TestErrorOfTheMasterShowsNoSecrets(t *testing.T) {
 		}
 		return &lifecycle.ExitError{Status: 1, Stderr: fmt.Sprintf("abcdef.s3cr3ts3cr3ts3cr c0ffee%058d", 0)}
 	}
+
 	_, err := l.plan()
+
 	require.Error(t, err)
 	l.requireNoSecrets(err.Error())
 }
 
+// The owner dies after the first command, then after the second, and so on, until a join completes.
 func TestOwnerMayDieAfterEachCommand(t *testing.T) {
 	for last, hasDied := 1, true; hasDied; last += level.Sample(4, 1) {
 		l := newLab(t, lifecycle.Master)
@@ -173,11 +185,13 @@ func TestOwnerMayDieAfterEachCommand(t *testing.T) {
 		count := 0
 		l.intercept = func(_ lifecycle.Command, send func() error) error {
 			err := send()
-			if count++; count == last {
+			count++
+			if count == last {
 				die()
 			}
 			return errors.Join(err, ctx.Err())
 		}
+
 		err := execute(ctx, step)
 		hasDied = count >= last
 		require.Equal(t, hasDied, err != nil, err)
@@ -204,13 +218,16 @@ func TestJoinThatOutlivesItsConnectionIsAwaited(t *testing.T) {
 			require.Eventually(t, func() bool { return l.countJoins() > 0 }, time.Minute, time.Millisecond)
 			return lifecycle.Unknown.Errorf("the connection has ended")
 		}
-		if polls += l.countJoins(); polls == 3 {
+		polls += l.countJoins()
+		if polls == 3 { // the join ends during the third poll after its start
 			require.Equal(t, 1, strings.Count(l.read("cluster/tokens"), ".s3cr3t"))
 			l.remove("cluster/hang")
 		}
 		return send()
 	}
+
 	require.NoError(t, execute(t.Context(), step))
+
 	l.requireJoined(step)
 	require.Equal(t, 1, l.countJoins())
 }
@@ -226,7 +243,9 @@ func TestJoinWaitsForAMaster(t *testing.T) {
 		}
 		return send()
 	}
+
 	require.NoError(t, execute(t.Context(), step))
+
 	l.requireJoined(step)
 }
 
@@ -251,30 +270,36 @@ func TestSystemThatMayServeIsLeftAlone(t *testing.T) {
 	if err != nil {
 		t.Skip("the scripts are NOT checked; they need Linux:", err)
 	}
-	for name, c := range map[string]struct {
+
+	tests := map[string]struct {
 		boot    string
 		succeed bool
 	}{
-		"it has registered":           {string(boot), true},
-		"its Node shows another boot": {"old-boot", false},
-		"it has etcd, and no Node":    {"", false},
-	} {
+		"it has registered":           {boot: string(boot), succeed: true},
+		"its Node shows another boot": {boot: "old-boot"},
+		"it has etcd, and no Node":    {},
+	}
+
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			l := newLab(t, lifecycle.Master)
-			l.serve()
-			l.write("cluster/node", c.boot)
+			l.putMasterFiles()
+			l.write("cluster/node", tt.boot)
 			l.write("n/etc/kubernetes/manifests/etcd.yaml", "    - --data-dir="+l.dir+"/n/data\n")
 			l.write("n/data/member/wal", "data")
 			step := l.mustPlan()
 			polls := 0
 			l.intercept = func(_ lifecycle.Command, send func() error) error {
-				if polls++; polls > 10 {
+				polls++
+				if polls > 10 {
 					return lifecycle.Canceled
 				}
 				return send()
 			}
+
 			err := execute(t.Context(), step)
-			require.Equal(t, c.succeed, err == nil, err)
+
+			require.Equal(t, tt.succeed, err == nil, err)
 			require.Zero(t, l.countJoins())
 			require.Equal(t, "old", l.read("n/etc/kubernetes/kubelet.conf"))
 			require.NotEmpty(t, l.read("n/etc/kubernetes/manifests/etcd.yaml"))
@@ -284,10 +309,12 @@ func TestSystemThatMayServeIsLeftAlone(t *testing.T) {
 
 func TestCutOffInputStartsNoJoin(t *testing.T) {
 	l := newLab(t, lifecycle.Master)
+
 	_, err := l.task.Host.Exec(t.Context(), lifecycle.Command{
 		Name: "kubeadm.join", Script: kubeadm.Scripts()["kubeadm.join"], Args: []string{"no"},
 		Stdin: strings.NewReader(`{"kind":`),
 	})
+
 	require.Error(t, err)
 	require.Zero(t, l.countJoins())
 }

@@ -40,6 +40,7 @@ func newLab(t *testing.T, role lifecycle.Role) *lab {
 	if _, err := exec.LookPath("flock"); err != nil {
 		t.Skip("the scripts are NOT checked; they need util-linux")
 	}
+
 	l := &lab{t: t, dir: t.TempDir()}
 	node := lifecycle.Node{Name: "n", Role: role, Addr: "10.0.0.3:22"}
 	l.site = &ncn.Site{
@@ -49,6 +50,7 @@ func newLab(t *testing.T, role lifecycle.Role) *lab {
 		Exec: l, Kube: l, PollInterval: 10 * time.Millisecond, Platform: ncn.Platform{Note: kubeadm.Note},
 	}
 	l.task = ncn.Task{Node: node, Host: l.site.Host("n"), Outline: ncn.Outline{Reachable: true, Erases: true}}
+
 	l.write("cluster/tokens", "aaaaaa.aaaaaaaaaaaaaaaa lifecycle-join:n2\n")
 	l.write("cluster/cluster-info", "clusters:\n- cluster:\n    server: https://api.lab:6443\n")
 	l.setEndpoint("api.lab:6443")
@@ -104,6 +106,7 @@ func (l *lab) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Comman
 	if _, err := os.Stat(root); err != nil {
 		return lifecycle.Result{}, lifecycle.Unavailable.Errorf("no route to host")
 	}
+
 	bin, _ := filepath.Abs("testdata/bin")
 	script := regexp.MustCompile(`/(etc|var|run)/`).ReplaceAllString(cmd.Script, root+"$0")
 	sh := exec.CommandContext(ctx, "/bin/sh", "-c", script)
@@ -112,6 +115,7 @@ func (l *lab) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Comman
 	var stdout, stderr bytes.Buffer
 	sh.Stdin = io.MultiReader(args, cmp.Or[io.Reader](cmd.Stdin, strings.NewReader("")))
 	sh.Stdout, sh.Stderr = &stdout, &stderr
+
 	send := func() error {
 		err := sh.Run()
 		if exit, ok := errors.AsType[*exec.ExitError](err); ok {
@@ -120,6 +124,7 @@ func (l *lab) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Comman
 		}
 		return err
 	}
+
 	var err error
 	if l.intercept != nil {
 		err = l.intercept(cmd, send)
@@ -155,8 +160,13 @@ func (l *lab) mustPlan() lifecycle.Step {
 func execute(ctx context.Context, step lifecycle.Step) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	if done, err := step.Done(ctx); done || err != nil {
+
+	isDone, err := step.Done(ctx)
+	if err != nil {
 		return err
+	}
+	if isDone {
+		return nil
 	}
 	return step.Do(ctx)
 }

@@ -38,12 +38,12 @@ func (r *tappedRunner) Run(
 }
 
 func newKubeadmSite(t *testing.T) (*fakes.Cluster, *ncn.Site, *tappedRunner) {
-	w := fakes.NewCluster(t, fakes.Layout{Kubeadm: true, Masters: 3, Workers: 3})
-	site := w.Site()
+	cluster := fakes.NewCluster(t, fakes.Layout{Kubeadm: true, Masters: 3, Workers: 3})
+	site := cluster.Site()
 	runner := &tappedRunner{Runner: site.Exec}
 	site.Exec = runner
 	time.Sleep(time.Hour)
-	return w, site, runner
+	return cluster, site, runner
 }
 
 func TestRebuildSurvivesALostCommandOrResponse(t *testing.T) {
@@ -51,20 +51,23 @@ func TestRebuildSurvivesALostCommandOrResponse(t *testing.T) {
 		for _, kind := range []lifecycle.Kind{lifecycle.Unavailable, lifecycle.Unknown} {
 			t.Run(fmt.Sprint(name, " ", kind), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					w, site, runner := newKubeadmSite(t)
+					cluster, site, runner := newKubeadmSite(t)
 					isLost := false
 					runner.tap = func(_ string, cmd *lifecycle.Command, send func() error) error {
-						if isLost || cmd.Name != "kubeadm."+name || w.Machine("master3").Generation() == 1 {
+						if isLost || cmd.Name != "kubeadm."+name || cluster.Machine("master3").Generation() == 1 {
 							return send()
 						}
-						if isLost = true; kind == lifecycle.Unknown {
+						isLost = true
+						if kind == lifecycle.Unknown { // only the response is lost
 							_ = send()
 						}
 						return kind
 					}
+
 					require.NoError(t, ncn.Rebuild(t.Context(), site.Host("master3"), ncn.Master))
+
 					require.True(t, isLost)
-					require.Empty(t, fakeaccess.ClusterOf(w).JoinTokens())
+					require.Empty(t, fakeaccess.ClusterOf(cluster).JoinTokens())
 				})
 			})
 		}
@@ -73,8 +76,8 @@ func TestRebuildSurvivesALostCommandOrResponse(t *testing.T) {
 
 func TestRebuildErasesNothingWithoutAMasterToJoinThrough(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, site, runner := newKubeadmSite(t)
-		before := w.Machine("worker1").BootID()
+		cluster, site, runner := newKubeadmSite(t)
+		before := cluster.Machine("worker1").BootID()
 		working := ""
 		runner.tap = func(node string, _ *lifecycle.Command, send func() error) error {
 			if node != "worker1" && node != working {
@@ -82,8 +85,9 @@ func TestRebuildErasesNothingWithoutAMasterToJoinThrough(t *testing.T) {
 			}
 			return send()
 		}
+
 		require.ErrorIs(t, ncn.Rebuild(t.Context(), site.Host("worker1"), ncn.Worker), lifecycle.Precondition)
-		require.Equal(t, before, w.Machine("worker1").BootID())
+		require.Equal(t, before, cluster.Machine("worker1").BootID())
 
 		working = "master3"
 		require.NoError(t, ncn.Rebuild(t.Context(), site.Host("worker1"), ncn.Worker))
@@ -92,7 +96,7 @@ func TestRebuildErasesNothingWithoutAMasterToJoinThrough(t *testing.T) {
 
 func TestMasterKeepsItsAddressAcrossAFailedInstallation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, site, runner := newKubeadmSite(t)
+		cluster, site, runner := newKubeadmSite(t)
 		var config []byte
 		runner.tap = func(_ string, cmd *lifecycle.Command, send func() error) error {
 			if cmd.Name == "kubeadm.join" {
@@ -101,13 +105,14 @@ func TestMasterKeepsItsAddressAcrossAFailedInstallation(t *testing.T) {
 			}
 			return send()
 		}
-		host, m := site.Host("master3"), w.Machine("master3")
-		m.BreakInstaller(fakes.InstallerFails)
+		host := site.Host("master3")
+		cluster.Machine("master3").BreakInstaller(fakes.InstallerFails)
+
 		require.Error(t, ncn.Rebuild(t.Context(), host, ncn.Master))
 		require.Empty(t, config)
 
 		require.NoError(t, ncn.Rebuild(t.Context(), host, ncn.Master, ncn.Unreachable()))
-		node, err := w.Node(t.Context(), "master3")
+		node, err := cluster.Node(t.Context(), "master3")
 		require.NoError(t, err)
 		require.Contains(t, string(config), `{"advertiseAddress":"`+node.Addr+`","bindPort":6443}`)
 	})
