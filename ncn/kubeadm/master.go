@@ -68,6 +68,7 @@ func probeMaster(ctx context.Context, master ncn.Host, role lifecycle.Role) (res
 	if err != nil {
 		return nil, err
 	}
+
 	var minor int
 	if _, err := fmt.Sscanf(probe.last("version"), "v1.%d", &minor); err != nil || minor < 31 {
 		return nil, lifecycle.Precondition.Errorf("its kubeadm is %.50q, but must be 1.31 or later",
