@@ -16,6 +16,7 @@ func TestConformance(t *testing.T) {
 		s, order := newSite(t), newOrder("")
 		order.Image = &ncn.ImageRef{Path: "el", Version: "9"}
 		var identity string
+
 		installertest.Run(t, installertest.Harness{
 			Installer: s.Installer, Journal: s.cfg.Journal, Order: order, Other: lifecycle.Node{Name: "n2"},
 			Boot: func(context.Context) error {

@@ -37,6 +37,7 @@ func ExampleLint() {
 		fmt.Println(err)
 		return
 	}
+
 	cfg := bootsrv.Config{Content: bootsrv.NewFS(dir)}
 	findings, err := netboot.Lint(context.Background(), cfg, ncn.ImageRef{Path: "el", Version: "9"})
 	for _, f := range findings {

@@ -13,9 +13,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
+// plainDisks has data on sda, and the system on sdb. testdata/machine.sh describes the columns.
 const plainDisks = `/dev/sda disk /dev/sda 64 - DATA 1
 /dev/sda1 part /dev/sda 60
 /dev/sdb disk /dev/sdb 2048 0x5000c5 SYSTEM
@@ -28,9 +31,9 @@ const plainDisks = `/dev/sda disk /dev/sda 64 - DATA 1
 // harmless programs, and testdata/machine.sh for all others.
 type machine struct {
 	*site
-	top, url string
-	onAsking func()       // runs when the installer waits for its admission
-	outages  atomic.Int32 // number of further requests that the server drops
+	root, url      string
+	onAsking       func()       // runs when the installer waits for its admission
+	requestsToDrop atomic.Int32 // number of further requests that the server drops
 }
 
 // withMachine calls test inside a run, when the armed node has booted the installer.
@@ -38,39 +41,30 @@ func withMachine(t *testing.T, devices string, test func(m *machine)) {
 	withOrder(t, newOrder("r1"), devices, test)
 }
 
+// withOrder is withMachine for another order than the default one.
 func withOrder(t *testing.T, o ncn.InstallOrder, devices string, test func(m *machine)) {
-	m := &machine{site: newSite(t), top: t.TempDir()}
+	m := &machine{site: newSite(t), root: t.TempDir()}
 	server := httptest.NewServer(m)
 	defer server.Close()
 	m.url = server.URL
-	m.put("devices", devices)
-	m.put("guard.sh", guardScript)
-	m.put("proc/sys/kernel/random/uuid", "0e9bd6f0-7a3c-4a55-9a57-3d1c2f5d8e11\n")
-	m.put("sys/class/dmi/id/product_uuid", board+"\n")
+
+	m.writeFile("devices", devices)
+	m.writeFile("guard.sh", guardScript)
+	m.writeFile("proc/sys/kernel/random/uuid", "0e9bd6f0-7a3c-4a55-9a57-3d1c2f5d8e11\n")
+	m.writeFile("sys/class/dmi/id/product_uuid", board+"\n")
 	for _, name := range []string{"log", "failing", "bin/.keep", "target/etc/cloud/cloud.cfg"} {
-		m.put(name, "")
+		m.writeFile(name, "")
 	}
-	m.put("target/etc/ssh/ssh_host_rsa_key.pub", "ssh-rsa AAAAOfTheImage\n")
-	for _, name := range strings.Fields("sh cat sed grep tr mkdir chmod rm curl od dd head tail") {
-		path, err := exec.LookPath(name)
-		if err != nil {
-			t.Skip("the guard is NOT checked:", err)
-		}
-		must(t, os.Symlink(path, filepath.Join(m.top, "bin", name)))
-	}
-	stub, err := os.ReadFile("testdata/machine.sh")
-	must(t, err)
-	m.put("machine.sh", string(stub))
-	const stubbed = "lsblk blockdev wipefs mdadm dmsetup swapoff udevadm reboot sleep sync ssh-keygen"
-	for _, name := range strings.Fields(stubbed) {
-		must(t, os.Symlink("../machine.sh", filepath.Join(m.top, "bin", name)))
-	}
+	m.writeFile("target/etc/ssh/ssh_host_rsa_key.pub", "ssh-rsa AAAAOfTheImage\n")
+	m.installTools()
+
 	m.inRun(o, func(ctx context.Context) {
-		must(t, m.Arm(ctx, o))
-		m.put("proc/cmdline", "quiet * lifecycle.url="+server.URL+" lifecycle.ticket="+strings.Fields(m.boot())[1]+"\n")
+		require.NoError(t, m.Arm(ctx, o))
+		ticket := strings.Fields(m.boot())[1]
+		m.writeFile("proc/cmdline", "quiet * lifecycle.url="+server.URL+" lifecycle.ticket="+ticket+"\n")
 		m.onAsking = func() {
-			if m.get("log") != "" {
-				t.Errorf("the guard has acted before its admission:\n%s", m.get("log"))
+			if m.readFile("log") != "" {
+				t.Errorf("the guard has acted before its admission:\n%s", m.readFile("log"))
 			}
 			if err := m.Admit(ctx, o); err != nil {
 				t.Error(err)
@@ -80,12 +74,32 @@ func withOrder(t *testing.T, o ncn.InstallOrder, devices string, test func(m *ma
 	})
 }
 
+// installTools links the harmless programs into the machine's PATH, and the stub for all others.
+func (m *machine) installTools() {
+	for _, name := range strings.Fields("sh cat sed grep tr mkdir chmod rm curl od dd head tail") {
+		path, err := exec.LookPath(name)
+		if err != nil {
+			m.t.Skip("the guard is NOT checked:", err)
+		}
+		require.NoError(m.t, os.Symlink(path, filepath.Join(m.root, "bin", name)))
+	}
+
+	stub, err := os.ReadFile("testdata/machine.sh")
+	require.NoError(m.t, err)
+	m.writeFile("machine.sh", string(stub))
+	const stubbed = "lsblk blockdev wipefs mdadm dmsetup swapoff udevadm reboot sleep sync ssh-keygen"
+	for _, name := range strings.Fields(stubbed) {
+		require.NoError(m.t, os.Symlink("../machine.sh", filepath.Join(m.root, "bin", name)))
+	}
+}
+
 func (m *machine) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	if m.outages.Add(-1) >= 0 {
+	if m.requestsToDrop.Add(-1) >= 0 {
 		w.Header().Set("Content-Length", "100") // a killed server's response: 200, and cut off
 		_, _ = w.Write([]byte("erase /dev/sda\n"))
 		return
 	}
+
 	if status, _ := m.Status(r.Context(), newOrder("r1").Node); status.Stage == ncn.InstallAsking {
 		m.onAsking()
 	}
@@ -93,42 +107,44 @@ func (m *machine) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	m.Handler().ServeHTTP(w, r)
 }
 
-func (m *machine) put(name, text string) {
-	path := filepath.Join(m.top, name)
-	must(m.t, os.MkdirAll(filepath.Dir(path), 0o700))
-	must(m.t, os.WriteFile(path, []byte(text), 0o700))
+func (m *machine) writeFile(name, text string) {
+	path := filepath.Join(m.root, name)
+	require.NoError(m.t, os.MkdirAll(filepath.Dir(path), 0o700))
+	require.NoError(m.t, os.WriteFile(path, []byte(text), 0o700))
 }
 
-func (m *machine) get(name string) string {
-	data, _ := os.ReadFile(filepath.Join(m.top, name))
+func (m *machine) readFile(name string) string {
+	data, _ := os.ReadFile(filepath.Join(m.root, name))
 	return string(data)
 }
 
-// guard runs the script, and returns its output and the commands that have touched the machine.
-func (m *machine) guard(args ...string) (output string, log []string, err error) {
-	return m.run(filepath.Join(m.top, "bin/sh"), append([]string{"guard.sh"}, args...)...)
+// runGuard runs the script, and returns its output and the commands that have touched the machine.
+func (m *machine) runGuard(args ...string) (output string, log []string, err error) {
+	return m.run(filepath.Join(m.root, "bin/sh"), append([]string{"guard.sh"}, args...)...)
 }
 
 func (m *machine) run(shell string, args ...string) (output string, log []string, err error) {
-	m.put("log", "")
+	m.writeFile("log", "")
 	ctx, cancel := context.WithTimeout(m.t.Context(), time.Minute)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, shell, args...)
-	cmd.Dir, cmd.Stderr = m.top, m.t.Output()
-	cmd.Env = []string{"PATH=" + filepath.Join(m.top, "bin"), "LIFECYCLE_GUARD_TOP=" + m.top}
+	cmd.Dir, cmd.Stderr = m.root, m.t.Output()
+	cmd.Env = []string{"PATH=" + filepath.Join(m.root, "bin"), "LIFECYCLE_GUARD_TOP=" + m.root}
+
 	data, err := cmd.Output()
-	return string(data), strings.FieldsFunc(m.get("log"), func(r rune) bool { return r == '\n' }), err
+	return string(data), strings.FieldsFunc(m.readFile("log"), func(r rune) bool { return r == '\n' }), err
 }
 
+// wantBegin runs "guard.sh begin", which must select /dev/sdb and run exactly these commands.
 func (m *machine) wantBegin(want ...string) {
 	m.t.Helper()
-	output, log, err := m.guard("begin")
-	if err != nil || output != "/dev/sdb\n" || !slices.Equal(log, want) {
-		m.t.Fatalf("got %q, %v and the commands\n%q, want /dev/sdb and\n%q", output, err, log, want)
-	}
+	output, log, err := m.runGuard("begin")
+	require.NoError(m.t, err)
+	require.Equal(m.t, "/dev/sdb\n", output)
+	require.Equal(m.t, strings.Join(want, "\n"), strings.Join(log, "\n"))
 }
 
-func (m *machine) beginPlainly() {
+func (m *machine) wantPlainDisksErased() {
 	m.t.Helper()
 	m.wantBegin("blockdev --setro /dev/sda1", "blockdev --setro /dev/sda", "wipefs -a /dev/sdb1", "wipefs -a /dev/sdb")
 }
@@ -136,47 +152,43 @@ func (m *machine) beginPlainly() {
 // The last lines of the log of a guard that does not return.
 const rebooted, halted = "reboot -f", "halted"
 
-// wantEnd runs a command that must end in this way without having written.
+// wantEnd runs the guard, which must end as rebooted or halted without writing to a disk.
 func (m *machine) wantEnd(end string, args ...string) {
 	m.t.Helper()
-	output, log, err := m.guard(args...)
+	output, log, err := m.runGuard(args...)
 	log = slices.DeleteFunc(log, func(line string) bool { return strings.HasPrefix(line, "blockdev --setro") })
-	if err == nil || output != "" || !slices.Equal(log, []string{end}) {
-		m.t.Fatalf("got %q, %v and the commands %q, want only %q", output, err, log, end)
-	}
+	require.Error(m.t, err)
+	require.Empty(m.t, output)
+	require.Equal(m.t, []string{end}, log)
 }
 
 func TestGuardInstallsWhileTheServerComesAndGoes(t *testing.T) {
 	withMachine(t, plainDisks, func(m *machine) {
-		m.outages.Store(2)
-		m.beginPlainly()
+		m.requestsToDrop.Store(2)
+		m.wantPlainDisksErased()
 		m.wantBegin() // FAI may run a hook twice
 
-		m.outages.Store(2)
-		_, log, err := m.guard("done", m.top+"/target")
-		must(t, err)
-		if keys := m.wantStage(ncn.InstallDone).HostKeys; log[len(log)-1] != "sync " ||
-			!slices.Equal(keys, []string{"ssh-ed25519 AAAAed25519", "ssh-ecdsa AAAAecdsa"}) {
-			t.Errorf("got the host keys %q after the commands %q", keys, log)
-		}
-		for name, want := range map[string]string{
-			ncn.StampFile: "r1\ndebian\n12\n", "/root/.ssh/authorized_keys": "\n" + loginKey + "\n",
-			"/etc/cloud/cloud.cfg.d/99-lifecycle.cfg": "ssh_deletekeys: false\n", "/etc/ssh/ssh_host_rsa_key.pub": "",
-		} {
-			if got := m.get("target" + name); got != want {
-				t.Errorf("%s is %q, want %q", name, got, want)
-			}
-		}
-		stamp, err := os.Stat(m.top + "/target" + ncn.StampFile)
-		must(t, err)
-		key, err := os.Stat(m.top + "/target/etc/ssh/ssh_host_ecdsa_key")
-		must(t, err)
-		if key.ModTime().After(stamp.ModTime()) {
-			t.Error("the host key is newer than the stamp")
-		}
-		if _, log, err = m.guard("done", m.top+"/target"); err != nil || len(log) > 0 {
-			t.Errorf("a second done returns %v after the commands %q", err, log)
-		}
+		m.requestsToDrop.Store(2)
+		_, log, err := m.runGuard("done", m.root+"/target")
+		require.NoError(t, err)
+		require.Equal(t, "sync ", log[len(log)-1])
+		keys := m.wantStage(ncn.InstallDone).HostKeys
+		require.Equal(t, []string{"ssh-ed25519 AAAAed25519", "ssh-ecdsa AAAAecdsa"}, keys)
+
+		require.Equal(t, "r1\ndebian\n12\n", m.readFile("target"+ncn.StampFile))
+		require.Equal(t, "\n"+loginKey+"\n", m.readFile("target/root/.ssh/authorized_keys"))
+		require.Equal(t, "ssh_deletekeys: false\n", m.readFile("target/etc/cloud/cloud.cfg.d/99-lifecycle.cfg"))
+		require.Empty(t, m.readFile("target/etc/ssh/ssh_host_rsa_key.pub"), "the image's host key is removed")
+
+		stamp, err := os.Stat(m.root + "/target" + ncn.StampFile)
+		require.NoError(t, err)
+		key, err := os.Stat(m.root + "/target/etc/ssh/ssh_host_ecdsa_key")
+		require.NoError(t, err)
+		require.False(t, key.ModTime().After(stamp.ModTime()), "the host key is newer than the stamp")
+
+		_, log, err = m.runGuard("done", m.root+"/target")
+		require.NoError(t, err)
+		require.Empty(t, log, "a second call changes nothing")
 	})
 }
 
@@ -206,46 +218,63 @@ func TestGuardShowsNoReadOnlyOrEmptyDevices(t *testing.T) {
 /dev/sdc disk /dev/sdc 0 - DATA 1
 `
 	withMachine(t, plainDisks+twins, func(m *machine) {
-		m.put("read-only", "/dev/mmcblk0boot0\n")
-		if output, log, err := m.guard("begin"); err != nil || output != "/dev/sdb\n" {
-			t.Errorf("got %q, %v and the commands %q", output, err, log)
-		}
+		m.writeFile("read-only", "/dev/mmcblk0boot0\n")
+
+		output, _, err := m.runGuard("begin")
+
+		require.NoError(t, err)
+		require.Equal(t, "/dev/sdb\n", output)
 	})
 }
 
 // A refused node boots its old system. An admitted node has left the cluster, and must not.
 func TestGuardStopsWithoutWriting(t *testing.T) {
-	for name, c := range map[string]struct {
+	tests := map[string]struct {
 		prepare func(m *machine)
 		want    ncn.InstallStage
 	}{
 		"missing disk": {
-			func(m *machine) { m.put("devices", strings.Replace(plainDisks, "0x5000c5", "0x6", 1)) },
-			ncn.InstallRefused,
+			prepare: func(m *machine) { m.writeFile("devices", strings.Replace(plainDisks, "0x5000c5", "0x6", 1)) },
+			want:    ncn.InstallRefused,
 		},
-		"other board": {func(m *machine) { m.put("sys/class/dmi/id/product_uuid", "x\n") }, ncn.InstallRefused},
-		"no ticket":   {func(m *machine) { m.put("proc/cmdline", "quiet\n") }, ncn.InstallArmed},
-		"disarmed while it waits": {func(m *machine) {
-			m.onAsking = func() { _ = m.Disarm(context.Background(), newOrder("r1").Node) }
-		}, ncn.InstallRefused},
-		"disks renamed while it waits": {func(m *machine) {
-			admit := m.onAsking
-			m.onAsking = func() {
-				m.put("devices", strings.NewReplacer("sda", "sdb", "sdb", "sda").Replace(plainDisks))
-				admit()
-			}
-		}, ncn.InstallFailed},
-		"kept disk stays writable": {func(m *machine) { m.put("failing", "blockdev /dev/sda") }, ncn.InstallFailed},
-	} {
+		"other board": {
+			prepare: func(m *machine) { m.writeFile("sys/class/dmi/id/product_uuid", "x\n") },
+			want:    ncn.InstallRefused,
+		},
+		"no ticket": {prepare: func(m *machine) { m.writeFile("proc/cmdline", "quiet\n") }, want: ncn.InstallArmed},
+		"disarmed while it waits": {
+			prepare: func(m *machine) {
+				m.onAsking = func() { _ = m.Disarm(context.Background(), newOrder("r1").Node) }
+			},
+			want: ncn.InstallRefused,
+		},
+		"disks renamed while it waits": {
+			prepare: func(m *machine) {
+				admit := m.onAsking
+				m.onAsking = func() {
+					m.writeFile("devices", strings.NewReplacer("sda", "sdb", "sdb", "sda").Replace(plainDisks))
+					admit()
+				}
+			},
+			want: ncn.InstallFailed,
+		},
+		"kept disk stays writable": {
+			prepare: func(m *machine) { m.writeFile("failing", "blockdev /dev/sda") },
+			want:    ncn.InstallFailed,
+		},
+	}
+
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			withMachine(t, plainDisks, func(m *machine) {
-				c.prepare(m)
-				if c.want == ncn.InstallFailed {
+				tt.prepare(m)
+
+				if tt.want == ncn.InstallFailed {
 					m.wantEnd(halted, "begin")
 				} else {
 					m.wantEnd(rebooted, "begin")
 				}
-				m.wantStage(c.want)
+				m.wantStage(tt.want)
 			})
 		})
 	}
@@ -253,10 +282,13 @@ func TestGuardStopsWithoutWriting(t *testing.T) {
 
 func TestGuardDoesNotReturnFromABusyDisk(t *testing.T) {
 	withMachine(t, plainDisks, func(m *machine) {
-		m.put("failing", "wipefs /dev/sdb")
-		if output, log, err := m.guard("begin"); err == nil || output != "" || !slices.Contains(log, halted) {
-			t.Errorf("got %q, %v and the commands %q", output, err, log)
-		}
+		m.writeFile("failing", "wipefs /dev/sdb")
+
+		output, log, err := m.runGuard("begin")
+
+		require.Error(t, err)
+		require.Empty(t, output)
+		require.Contains(t, log, halted)
 		m.wantStage(ncn.InstallFailed)
 	})
 }
@@ -264,11 +296,13 @@ func TestGuardDoesNotReturnFromABusyDisk(t *testing.T) {
 func TestGuardFetchesUntilItIsRefused(t *testing.T) {
 	withMachine(t, plainDisks, func(m *machine) {
 		url := m.url + "/kickstart/debian-12.linux"
-		m.outages.Store(1)
-		if _, _, err := m.guard("fetch", url, "copy"); err != nil || m.get("copy") != "\x00binary" {
-			t.Errorf("got %q, %v", m.get("copy"), err)
-		}
-		must(t, m.Disarm(t.Context(), newOrder("r1").Node))
+		m.requestsToDrop.Store(1)
+
+		_, _, err := m.runGuard("fetch", url, "copy")
+		require.NoError(t, err)
+		require.Equal(t, "\x00binary", m.readFile("copy"))
+
+		require.NoError(t, m.Disarm(t.Context(), newOrder("r1").Node))
 		m.wantEnd(rebooted, "fetch", url, "copy")
 	})
 }
@@ -279,12 +313,14 @@ func (m *machine) runFAIHook(script string) (output string, log []string, err er
 	if err != nil {
 		m.t.Skip("FAI's hook is NOT checked:", err)
 	}
+
 	members, err := splitMembers(m.render("debian.fai"))
-	must(m.t, err)
+	require.NoError(m.t, err)
 	for _, f := range members {
-		m.put(f.name, strings.Replace(f.text, "/bin/bash", bash, 1))
+		m.writeFile(f.name, strings.Replace(f.text, "/bin/bash", bash, 1))
 	}
-	m.put("var/.keep", "")
+	m.writeFile("var/.keep", "")
+
 	return m.run(bash, "-c", "export FAI=. LOGDIR=.; skiptask() { :; }; . hooks/partition.DEFAULT.sh\n"+script)
 }
 
@@ -296,8 +332,10 @@ func (m *machine) render(name string) string {
 
 func TestFAIHookErasesNothingWithoutGRUBForBIOS(t *testing.T) {
 	withMachine(t, plainDisks, func(m *machine) {
-		m.put("bin/tar", "#!/bin/sh\necho ./usr/lib/grub/x86_64-efi/modinfo.sh\n")
+		m.writeFile("bin/tar", "#!/bin/sh\necho ./usr/lib/grub/x86_64-efi/modinfo.sh\n")
+
 		_, _, _ = m.runFAIHook("")
+
 		m.wantStage(ncn.InstallRefused)
 	})
 }
@@ -306,28 +344,39 @@ func TestFAIHookErasesNothingWithoutGRUBForBIOS(t *testing.T) {
 // fai-make-nfsroot leaves a base.tar.xz.
 func TestFAIHookLeavesOnlyTheImagesBaseFile(t *testing.T) {
 	withMachine(t, plainDisks, func(m *machine) {
-		m.put("var/base.tar.xz", "stock")
-		m.put("bin/tar", "#!/bin/sh\necho ./usr/lib/grub/i386-pc/modinfo.sh\n")
-		m.put("var/base.tgz", "stock")
+		m.writeFile("var/base.tar.xz", "stock")
+		m.writeFile("bin/tar", "#!/bin/sh\necho ./usr/lib/grub/i386-pc/modinfo.sh\n")
+		m.writeFile("var/base.tgz", "stock")
 
 		output, _, err := m.runFAIHook("echo $disklist var/*")
-		if err != nil || output != "sdb var/base.tar.zst\n" {
-			t.Errorf("got %q, %v", output, err)
-		}
+
+		require.NoError(t, err)
+		require.Equal(t, "sdb var/base.tar.zst\n", output)
 	})
 }
 
 func TestGuardReportsFailures(t *testing.T) {
-	for _, args := range [][]string{{"failed", "two\nticket lines"}, {"done", "unmounted"}} {
-		withMachine(t, plainDisks, func(m *machine) {
-			if _, log, err := m.guard("done", "target"); err == nil || len(log) > 0 {
-				t.Errorf("done before begin returns %v after the commands %q", err, log)
-			}
-			m.beginPlainly()
-			if _, _, err := m.guard(args...); (err == nil) != (args[0] == "failed") {
-				t.Errorf("%s returns %v", args[0], err)
-			}
-			m.wantStage(ncn.InstallFailed)
+	tests := map[string]struct {
+		args    []string
+		wantErr bool
+	}{
+		"the installer reports a failure": {args: []string{"failed", "two\nticket lines"}},
+		"the new system is not mounted":   {args: []string{"done", "unmounted"}, wantErr: true},
+	}
+
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			withMachine(t, plainDisks, func(m *machine) {
+				_, log, err := m.runGuard("done", "target")
+				require.Error(t, err, "done is rejected before begin")
+				require.Empty(t, log)
+				m.wantPlainDisksErased()
+
+				_, _, err = m.runGuard(tt.args...)
+
+				require.Equal(t, tt.wantErr, err != nil, "error: %v", err)
+				m.wantStage(ncn.InstallFailed)
+			})
 		})
 	}
 }
@@ -336,9 +385,7 @@ func TestGuardReportsFailures(t *testing.T) {
 func (m *machine) wantDeclined(reason string, args ...string) {
 	m.t.Helper()
 	m.wantEnd(rebooted, args...)
-	if got := m.wantStage(ncn.InstallRefused).Reason; !strings.Contains(got, reason) {
-		m.t.Errorf("got the reason %q, want %q in it", got, reason)
-	}
+	require.Contains(m.t, m.wantStage(ncn.InstallRefused).Reason, reason)
 	m.wantDiskBoot()
 }
 
@@ -348,9 +395,10 @@ func TestGuardChecksItsToolsBeforeItAsks(t *testing.T) {
 	for _, tool := range strings.Fields(tools) {
 		t.Run(tool, func(t *testing.T) {
 			withMachine(t, plainDisks+stack, func(m *machine) {
-				m.put("mounts", "/dev/mapper/swap [SWAP]\n")
-				m.put(efiVariable("BootOrder"), encodeBootOrder([]uint16{networkEntry}))
-				must(t, os.Remove(filepath.Join(m.top, "bin", tool)))
+				m.writeFile("mounts", "/dev/mapper/swap [SWAP]\n")
+				m.writeFile(efiVariable("BootOrder"), encodeBootOrder([]uint16{networkEntry}))
+				require.NoError(t, os.Remove(filepath.Join(m.root, "bin", tool)))
+
 				m.wantDeclined(" "+tool, "begin")
 			})
 		})
@@ -363,71 +411,85 @@ func TestGuardReportsAMissingCurlWithWget(t *testing.T) {
 		t.Skip("the report is NOT checked:", err)
 	}
 	withMachine(t, plainDisks, func(m *machine) {
-		must(t, os.Remove(m.top+"/bin/curl"))
-		must(t, os.Symlink(wget, m.top+"/bin/wget"))
+		require.NoError(t, os.Remove(m.root+"/bin/curl"))
+		require.NoError(t, os.Symlink(wget, m.root+"/bin/wget"))
+
 		m.wantDeclined("curl", "fetch", m.url+"/kickstart/debian-12.linux", "copy")
 	})
 }
 
 func TestGuardChecksTheMachineBeforeItAsks(t *testing.T) {
-	for reason, c := range map[string]struct{ file, text string }{
+	tests := map[string]struct{ file, text string }{
 		"efivarfs":   {"sys/firmware/efi/systab", ""},
 		"boot order": {efiVariable("BootOrder"), ""},
 		"/run/media": {"mounts", "/dev/sdb1 /run/media\n"},
-	} {
-		withMachine(t, plainDisks, func(m *machine) {
-			m.put(c.file, c.text)
-			m.wantDeclined(reason, "begin")
+	}
+
+	for reason, tt := range tests {
+		t.Run(reason, func(t *testing.T) {
+			withMachine(t, plainDisks, func(m *machine) {
+				m.writeFile(tt.file, tt.text)
+
+				m.wantDeclined(reason, "begin")
+			})
 		})
 	}
-	withMachine(t, plainDisks, func(m *machine) { m.wantDeclined("two ticket lines", "failed", "two\nticket lines") })
+
+	t.Run("a template reports a failure", func(t *testing.T) {
+		withMachine(t, plainDisks, func(m *machine) {
+			m.wantDeclined("two ticket lines", "failed", "two\nticket lines")
+		})
+	})
 }
 
 func TestGuardNeedsNoToolsForKeptDisksOrOtherFirmware(t *testing.T) {
 	withMachine(t, plainDisks+"/dev/md0 raid1 /dev/sda 59\n/dev/mapper/data lvm /dev/sda 9\n", func(m *machine) {
-		m.put("mounts", "/dev/mapper/data /mnt\n")
+		m.writeFile("mounts", "/dev/mapper/data /mnt\n")
 		for _, tool := range strings.Fields("od dd mdadm dmsetup swapoff udevadm") {
-			must(t, os.Remove(filepath.Join(m.top, "bin", tool)))
+			require.NoError(t, os.Remove(filepath.Join(m.root, "bin", tool)))
 		}
+
 		for _, args := range [][]string{{"begin"}, {"done", "target"}} {
-			_, _, err := m.guard(args...)
-			must(t, err)
+			_, _, err := m.runGuard(args...)
+			require.NoError(t, err)
 		}
+
 		m.wantStage(ncn.InstallDone)
 	})
 }
 
 func TestGuardKeepsOnlyCertificatesOfItsOwnKeys(t *testing.T) {
 	const certificate = "target/etc/ssh/ssh_host_ed25519_key-cert.pub"
-	for _, want := range []string{"", "of the new key"} {
-		withMachine(t, plainDisks, func(m *machine) {
-			m.beginPlainly()
-			m.put(certificate, "of the image's key")
-			if want != "" {
-				_, _, err := m.guard("keys", "target")
-				must(t, err)
-				m.put(certificate, want)
-			}
-			_, log, err := m.guard("done", "target")
-			must(t, err)
-			if got := m.get(certificate); got != want || strings.HasPrefix(log[0], "ssh-keygen") != (want == "") {
-				t.Errorf("got the certificate %q after the commands %q, want %q", got, log, want)
-			}
+	for name, want := range map[string]string{"new key is not signed": "", "new key is signed": "of the new key"} {
+		t.Run(name, func(t *testing.T) {
+			withMachine(t, plainDisks, func(m *machine) {
+				m.wantPlainDisksErased()
+				m.writeFile(certificate, "of the image's key")
+				if want != "" {
+					_, _, err := m.runGuard("keys", "target")
+					require.NoError(t, err)
+					m.writeFile(certificate, want)
+				}
+
+				_, log, err := m.runGuard("done", "target")
+
+				require.NoError(t, err)
+				require.Equal(t, want, m.readFile(certificate))
+				require.Equal(t, want == "", strings.HasPrefix(log[0], "ssh-keygen"), "keys are generated only once")
+			})
 		})
 	}
 }
 
 func TestGuardSetsSELinuxLabels(t *testing.T) {
 	withMachine(t, plainDisks, func(m *machine) {
-		m.beginPlainly()
-		m.put("target/usr/sbin/restorecon", "")
-		must(t, os.Symlink("../machine.sh", filepath.Join(m.top, "bin/chroot")))
-		_, log, err := m.guard("done", "target")
-		must(t, err)
-		if !slices.ContainsFunc(log, func(line string) bool {
-			return strings.Contains(line, "restorecon") && strings.Contains(line, "/root/.ssh")
-		}) {
-			t.Errorf("got the commands %q, want restorecon in the new system", log)
-		}
+		m.wantPlainDisksErased()
+		m.writeFile("target/usr/sbin/restorecon", "")
+		require.NoError(t, os.Symlink("../machine.sh", filepath.Join(m.root, "bin/chroot")))
+
+		_, log, err := m.runGuard("done", "target")
+
+		require.NoError(t, err)
+		require.Regexp(t, `restorecon.*/root/\.ssh`, strings.Join(log, "\n"))
 	})
 }

@@ -2,7 +2,6 @@ package netboot
 
 import (
 	"context"
-	"errors"
 	"io/fs"
 	"net/http"
 	"net/http/httptest"
@@ -11,6 +10,8 @@ import (
 	"testing"
 	"testing/fstest"
 	"time"
+
+	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bootsrv"
@@ -33,53 +34,45 @@ const (
 // bootDir returns the shipped templates, with the files that a site adds.
 func bootDir(t testing.TB) fstest.MapFS {
 	t.Helper()
-	folder := fstest.MapFS{}
+	dir := fstest.MapFS{}
 	for _, installer := range []string{"fai", "kickstart"} {
 		shipped, err := Templates(installer)
-		must(t, err)
+		require.NoError(t, err)
 		names, err := fs.Glob(shipped, "kickstarts/*")
-		must(t, err)
+		require.NoError(t, err)
 		for _, name := range names {
 			data, err := fs.ReadFile(shipped, name)
-			must(t, err)
-			folder[name] = &fstest.MapFile{Data: data}
+			require.NoError(t, err)
+			dir[name] = &fstest.MapFile{Data: data}
 		}
 	}
+
 	for _, name := range []string{
 		"debian-12.linux", "debian-12.initrd", "debian-12.squashfs", "debian-12.base.tar.zst",
 		"el-9.vmlinuz", "el-9.initrd.img",
 	} {
-		folder["kickstarts/"+name] = &fstest.MapFile{Data: []byte("\x00binary")}
+		dir["kickstarts/"+name] = &fstest.MapFile{Data: []byte("\x00binary")}
 	}
-	return folder
-}
-
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
+	return dir
 }
 
 func wantKind(t testing.TB, err error, want lifecycle.Kind) {
 	t.Helper()
-	if lifecycle.KindOf(err) != want {
-		t.Fatalf("got the error %v of kind %q, want %q", err, lifecycle.KindOf(err), want)
-	}
+	require.Equal(t, want, lifecycle.KindOf(err), "error: %v", err)
 }
 
 // site is a journal and a boot directory, with one controller.
 type site struct {
-	t      testing.TB
-	cfg    Config
-	folder fstest.MapFS
+	t   testing.TB
+	cfg Config
+	dir fstest.MapFS
 	*Installer
 }
 
 func newSite(t testing.TB, changes ...func(*Config)) *site {
-	s := &site{t: t, folder: bootDir(t)}
+	s := &site{t: t, dir: bootDir(t)}
 	s.cfg = Config{
-		Journal: journal.NewMemory(), Server: bootsrv.Config{Content: bootsrv.NewFS(s.folder), BaseURL: baseURL},
+		Journal: journal.NewMemory(), Server: bootsrv.Config{Content: bootsrv.NewFS(s.dir), BaseURL: baseURL},
 		Image: ncn.ImageRef{Path: "debian", Version: "12"}, AuthorizedKeys: []string{loginKey},
 	}
 	for _, change := range changes {
@@ -90,11 +83,12 @@ func newSite(t testing.TB, changes ...func(*Config)) *site {
 
 // otherController returns the site as another process sees it.
 func (s *site) otherController() *site {
-	other := &site{t: s.t, cfg: s.cfg, folder: s.folder, Installer: New(s.cfg)}
-	s.t.Cleanup(func() { must(s.t, other.Close(context.Background())) })
+	other := &site{t: s.t, cfg: s.cfg, dir: s.dir, Installer: New(s.cfg)}
+	s.t.Cleanup(func() { require.NoError(s.t, other.Close(context.Background())) })
 	return other
 }
 
+// newOrder returns an order for the node n1, which matches the report rightMachine.
 func newOrder(id string) ncn.InstallOrder {
 	return ncn.InstallOrder{
 		ID: id, Node: lifecycle.Node{Name: "n1", Addr: nodeAddr + ":22"}, UUID: strings.ToUpper(board),
@@ -102,7 +96,7 @@ func newOrder(id string) ncn.InstallOrder {
 	}
 }
 
-func planOf(o ncn.InstallOrder, do func(context.Context) error) *lifecycle.Plan {
+func singleStepPlan(o ncn.InstallOrder, do func(context.Context) error) *lifecycle.Plan {
 	return &lifecycle.Plan{ID: o.ID, Kind: "test", Target: o.Node.Name, Steps: []lifecycle.Step{
 		{ID: "step", Summary: "step", Effect: lifecycle.Idempotent, Do: do},
 	}}
@@ -111,7 +105,7 @@ func planOf(o ncn.InstallOrder, do func(context.Context) error) *lifecycle.Plan 
 // inRun calls step inside the run of an order. The run ends afterwards.
 func (s *site) inRun(o ncn.InstallOrder, step func(ctx context.Context)) {
 	s.t.Helper()
-	must(s.t, engine.Run(s.t.Context(), planOf(o, func(ctx context.Context) error {
+	require.NoError(s.t, engine.Run(s.t.Context(), singleStepPlan(o, func(ctx context.Context) error {
 		step(ctx)
 		return nil
 	}), engine.WithJournal(s.cfg.Journal)))
@@ -122,14 +116,14 @@ func (s *site) inAbandonedRun(o ncn.InstallOrder, step func(ctx context.Context)
 	s.t.Helper()
 	ctx, stop := context.WithCancel(s.t.Context())
 	defer stop()
-	err := engine.Run(ctx, planOf(o, func(ctx context.Context) error {
+
+	err := engine.Run(ctx, singleStepPlan(o, func(ctx context.Context) error {
 		step(ctx)
 		stop()
 		return ctx.Err()
 	}), engine.WithJournal(s.cfg.Journal))
-	if !errors.Is(err, context.Canceled) || lifecycle.StateOf(err) != lifecycle.StateOpen {
-		s.t.Fatalf("the run has not stayed open: %v", err)
-	}
+	require.ErrorIs(s.t, err, context.Canceled)
+	require.Equal(s.t, lifecycle.StateOpen, lifecycle.StateOf(err))
 }
 
 // request sends a GET, or a POST if there is a body.
@@ -138,21 +132,22 @@ func (s *site) request(from, path, body string) (int, string) {
 	if body != "" {
 		method = http.MethodPost
 	}
+
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	r := httptest.NewRequestWithContext(ctx, method, baseURL+path, strings.NewReader(body))
 	r.RemoteAddr = from + ":1234"
+
 	w := httptest.NewRecorder()
 	s.Handler().ServeHTTP(w, r)
 	return w.Code, w.Body.String()
 }
 
+// wantStatus sends a request from the node, checks the HTTP status, and returns the response body.
 func (s *site) wantStatus(want int, path, body string) string {
 	s.t.Helper()
 	status, response := s.request(nodeAddr, path, body)
-	if status != want {
-		s.t.Fatalf("%s: got %d %q, want %d", path, status, response, want)
-	}
+	require.Equal(s.t, want, status, "%s: %q", path, response)
 	return response
 }
 
@@ -171,23 +166,20 @@ func identityOf(script string) string {
 func (s *site) boot() string {
 	s.t.Helper()
 	identity := identityOf(s.wantStatus(http.StatusOK, "/boot/ipxe", ""))
-	if identity == "" {
-		s.t.Fatal("the node boots from its disk, want the installer")
-	}
+	require.NotEmpty(s.t, identity, "the node boots from its disk, want the installer")
 	return identity
 }
 
 func (s *site) wantDiskBoot() {
 	s.t.Helper()
-	if script := s.wantStatus(http.StatusOK, "/boot/ipxe", ""); script != "#!ipxe\nexit 1\n" {
-		s.t.Fatalf("got the boot script %q, want a boot from disk", script)
-	}
+	script := s.wantStatus(http.StatusOK, "/boot/ipxe", "")
+	require.Equal(s.t, "#!ipxe\nexit 1\n", script, "want a boot from disk")
 }
 
 // armAndAsk takes an order to the stage asking, and returns the installer's identity.
 func (s *site) armAndAsk(ctx context.Context, o ncn.InstallOrder) string {
 	s.t.Helper()
-	must(s.t, s.Arm(ctx, o))
+	require.NoError(s.t, s.Arm(ctx, o))
 	identity := s.boot()
 	s.wantStatus(http.StatusServiceUnavailable, "/boot/begin", identity+rightMachine)
 	return identity
@@ -197,7 +189,7 @@ func (s *site) armAndAsk(ctx context.Context, o ncn.InstallOrder) string {
 func (s *site) armAndBegin(ctx context.Context, o ncn.InstallOrder) string {
 	s.t.Helper()
 	identity := s.armAndAsk(ctx, o)
-	must(s.t, s.Admit(ctx, o))
+	require.NoError(s.t, s.Admit(ctx, o))
 	s.wantStatus(http.StatusOK, "/boot/begin", identity+rightMachine)
 	return identity
 }
@@ -205,22 +197,20 @@ func (s *site) armAndBegin(ctx context.Context, o ncn.InstallOrder) string {
 func (s *site) wantStage(want ncn.InstallStage) ncn.InstallStatus {
 	s.t.Helper()
 	status, err := s.Status(s.t.Context(), lifecycle.Node{Name: "n1"})
-	must(s.t, err)
-	if isArmed := want == ncn.InstallArmed || want == ncn.InstallAsking; status.Stage != want ||
-		status.Next.Armed != isArmed {
-		s.t.Fatalf("got the status %+v, want the stage %q", status, want)
-	}
+	require.NoError(s.t, err)
+	require.Equal(s.t, want, status.Stage, "%+v", status)
+	require.Equal(s.t, want == ncn.InstallArmed || want == ncn.InstallAsking, status.Next.Armed)
 	return status
 }
 
 func (s *site) signals(run string) []journal.Request {
 	s.t.Helper()
 	requests, err := s.cfg.Journal.Signals(s.t.Context(), run)
-	must(s.t, err)
+	require.NoError(s.t, err)
 	return requests
 }
 
 // write puts a file into kickstarts/.
 func (s *site) write(name, text string) {
-	s.folder["kickstarts/"+name] = &fstest.MapFile{Data: []byte(text)}
+	s.dir["kickstarts/"+name] = &fstest.MapFile{Data: []byte(text)}
 }

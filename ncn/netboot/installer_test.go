@@ -6,12 +6,13 @@ import (
 	"fmt"
 	"net/http"
 	"net/netip"
-	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bootsrv"
@@ -24,60 +25,53 @@ func TestInstallationGoesThroughAnyController(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		owner, o := newSite(t), newOrder("r1")
 		s := owner.otherController()
-		must(t, owner.Check(t.Context(), o))
+		require.NoError(t, owner.Check(t.Context(), o))
 		el := o
 		el.Image = &ncn.ImageRef{Path: "el", Version: "9"}
-		must(t, owner.Check(t.Context(), el))
+		require.NoError(t, owner.Check(t.Context(), el))
+
 		s.wantDiskBoot()
 		s.wantStatus(http.StatusForbidden, "/kickstart/debian-12.linux", "")
 		before := owner.wantStage("")
+
 		owner.inRun(o, func(ctx context.Context) {
-			must(t, owner.Arm(ctx, o))
-			if owner.wantStage(ncn.InstallArmed).Fetched != before.Fetched {
-				t.Error("Arm has changed Fetched")
-			}
+			require.NoError(t, owner.Arm(ctx, o))
+			require.Equal(t, before.Fetched, owner.wantStage(ncn.InstallArmed).Fetched)
+
 			identity := s.boot()
-			if owner.wantStage(ncn.InstallArmed).Fetched == before.Fetched {
-				t.Error("the boot has not changed Fetched")
-			}
-			if script := s.wantStatus(http.StatusOK, "/kickstart/debian.ipxe", ""); !strings.Contains(script,
-				"kernel "+baseURL+"/kickstart/debian-12.linux") {
-				t.Errorf("got the boot script %q", script)
-			}
+			require.NotEqual(t, before.Fetched, owner.wantStage(ncn.InstallArmed).Fetched)
+			script := s.wantStatus(http.StatusOK, "/kickstart/debian.ipxe", "")
+			require.Contains(t, script, "kernel "+baseURL+"/kickstart/debian-12.linux")
 			s.wantStatus(http.StatusOK, "/boot/fai/debian.tar", "")
+
 			s.wantStatus(http.StatusServiceUnavailable, "/boot/begin", identity+rightMachine)
 			owner.wantStage(ncn.InstallAsking)
 			s.wantDiskBoot()
 
-			must(t, owner.Admit(ctx, o))
+			require.NoError(t, owner.Admit(ctx, o))
 			want := "order r1\nimage-path debian\nimage-version 12\nerase /dev/sdb\nauthorized-key " + loginKey + "\n"
 			for _, server := range []*site{s, s.otherController()} { // the first response may get lost
-				if got := server.wantStatus(http.StatusOK, "/boot/begin", identity+rightMachine); got != want {
-					t.Errorf("got the response %q, want %q", got, want)
-				}
+				require.Equal(t, want, server.wantStatus(http.StatusOK, "/boot/begin", identity+rightMachine))
 			}
 			owner.wantStage(ncn.InstallBegun)
 			s.wantStatus(http.StatusOK, "/kickstart/debian-12.base.tar.zst", "")
 
 			s.wantStatus(http.StatusOK, "/boot/done", identity+"hostkey "+hostKey+" root@n1\n")
-			if keys := owner.wantStage(ncn.InstallDone).HostKeys; !slices.Equal(keys, []string{hostKey}) {
-				t.Errorf("got the host keys %q", keys)
-			}
+			require.Equal(t, []string{hostKey}, owner.wantStage(ncn.InstallDone).HostKeys)
 			s.wantDiskBoot()
 			s.wantStatus(http.StatusForbidden, "/kickstart/debian-12.linux", "")
 			s.wantStatus(http.StatusForbidden, "/boot/fai/debian.tar", "")
 
 			stored := fmt.Sprint(s.signals("r1"))
-			if ticket := strings.Fields(identity)[1]; strings.Contains(stored, ticket[:20]) ||
-				strings.Contains(stored, nodeSecret) {
-				t.Errorf("the journal has the ticket or the secret: %s", stored)
-			}
+			ticket := strings.Fields(identity)[1]
+			require.NotContains(t, stored, ticket[:20])
+			require.NotContains(t, stored, nodeSecret)
 		})
 	})
 }
 
-// scenario runs a test inside the run of an order.
-func scenario(t *testing.T, test func(ctx context.Context, t *testing.T, s *site, o ncn.InstallOrder)) {
+// withRunningOrder runs a test inside the run of an order.
+func withRunningOrder(t *testing.T, test func(ctx context.Context, t *testing.T, s *site, o ncn.InstallOrder)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		s, o := newSite(t), newOrder("r1")
@@ -86,49 +80,49 @@ func scenario(t *testing.T, test func(ctx context.Context, t *testing.T, s *site
 }
 
 func TestWrongMachineUsesTheOrderUp(t *testing.T) {
-	scenario(t, func(ctx context.Context, t *testing.T, s *site, o ncn.InstallOrder) {
-		must(t, s.Arm(ctx, o))
+	withRunningOrder(t, func(ctx context.Context, t *testing.T, s *site, o ncn.InstallOrder) {
+		require.NoError(t, s.Arm(ctx, o))
 		identity := s.boot()
+
 		s.wantStatus(http.StatusForbidden, "/boot/begin", identity+"uuid "+board+"\ndisk /dev/sda 2048 0x99 OTHER\n")
-		if reason := s.wantStage(ncn.InstallRefused).Reason; !strings.Contains(reason, "serial-OTHER") {
-			t.Errorf("the reason %q does not say what was seen", reason)
-		}
+		require.Contains(t, s.wantStage(ncn.InstallRefused).Reason, "serial-OTHER")
+
 		wantKind(t, s.Admit(ctx, o), lifecycle.Precondition)
-		must(t, s.Arm(ctx, o)) // a resumed step
+		require.NoError(t, s.Arm(ctx, o)) // a resumed step
 		s.wantStatus(http.StatusForbidden, "/boot/begin", identity+rightMachine)
 		s.wantDiskBoot()
 	})
 }
 
 func TestRepeatedArmKeepsTheProgress(t *testing.T) {
-	scenario(t, func(ctx context.Context, t *testing.T, s *site, o ncn.InstallOrder) {
-		must(t, s.Arm(ctx, o))
+	withRunningOrder(t, func(ctx context.Context, t *testing.T, s *site, o ncn.InstallOrder) {
+		require.NoError(t, s.Arm(ctx, o))
 		wantKind(t, s.Admit(ctx, o), lifecycle.Precondition)
+
 		s.armAndBegin(ctx, o)
-		must(t, s.Arm(ctx, o))
-		must(t, s.Admit(ctx, o))
+		require.NoError(t, s.Arm(ctx, o))
+		require.NoError(t, s.Admit(ctx, o))
+
 		s.wantStage(ncn.InstallBegun)
 		s.wantDiskBoot()
 	})
 }
 
 func TestStrangersAndReplaysChangeNothing(t *testing.T) {
-	scenario(t, func(ctx context.Context, t *testing.T, s *site, o ncn.InstallOrder) {
-		must(t, s.Arm(ctx, o))
+	withRunningOrder(t, func(ctx context.Context, t *testing.T, s *site, o ncn.InstallOrder) {
+		require.NoError(t, s.Arm(ctx, o))
 		stale, identity := s.boot(), s.boot()
 		otherSecret := strings.Replace(identity, "secret 0", "secret X", 1)
 		report := "hostkey " + hostKey + "\nreason bad\n"
+
 		wantRefused := func(from, identity string, paths ...string) {
 			t.Helper()
 			before := len(s.signals("r1"))
 			for _, path := range paths {
-				if status, response := s.request(from, "/boot/"+path, identity+rightMachine+report); status != 403 {
-					t.Errorf("%s from %s with %q: got %d %q, want 403", path, from, identity, status, response)
-				}
+				status, response := s.request(from, "/boot/"+path, identity+rightMachine+report)
+				require.Equal(t, http.StatusForbidden, status, "%s from %s with %q: %q", path, from, identity, response)
 			}
-			if len(s.signals("r1")) != before {
-				t.Errorf("a refused request from %s with %q is in the journal", from, identity)
-			}
+			require.Len(t, s.signals("r1"), before, "a refused request from %s with %q is stored", from, identity)
 		}
 		wantStrangersRefused := func() {
 			t.Helper()
@@ -138,58 +132,61 @@ func TestStrangersAndReplaysChangeNothing(t *testing.T) {
 				wantRefused(nodeAddr, forged, "begin", "done", "failed")
 			}
 		}
+
+		// Before the admission, even the real installer cannot report a result.
 		wantStrangersRefused()
 		wantRefused(nodeAddr, identity, "done", "failed")
 		s.wantStatus(http.StatusServiceUnavailable, "/boot/begin", identity+rightMachine)
 		wantRefused(nodeAddr, identity, "done", "failed")
-		must(t, s.Admit(ctx, o))
+
+		require.NoError(t, s.Admit(ctx, o))
 		wantStrangersRefused()
 		wantRefused(nodeAddr, otherSecret, "begin", "done", "failed")
 
 		swapped := strings.NewReplacer("sda", "sdb", "sdb", "sda").Replace(rightMachine)
 		response := s.wantStatus(http.StatusOK, "/boot/begin", identity+swapped)
-		if !strings.Contains(response, "/dev/sdb") {
-			t.Errorf("a second request has changed the devices: %q", response)
-		}
+		require.Contains(t, response, "/dev/sdb", "a second request must not change the devices")
 		wantStrangersRefused()
 		wantRefused(nodeAddr, otherSecret, "begin", "done", "failed")
+
+		// The first valid result is final.
 		s.wantStatus(http.StatusForbidden, "/boot/done", identity+"hostkey no key!\n")
 		s.wantStatus(http.StatusOK, "/boot/done", identity+report)
 		s.wantStatus(http.StatusOK, "/boot/done", identity+report)
 		wantRefused(nodeAddr, identity, "begin", "failed")
 		wantRefused(nodeAddr, identity+"hostkey ssh-rsa AAAA\n", "done")
-		if keys := s.wantStage(ncn.InstallDone).HostKeys; !slices.Equal(keys, []string{hostKey}) {
-			t.Errorf("got the host keys %q", keys)
-		}
+		require.Equal(t, []string{hostKey}, s.wantStage(ncn.InstallDone).HostKeys)
 	})
 }
 
 func TestFloodOfBootsStoresFewRequests(t *testing.T) {
-	scenario(t, func(ctx context.Context, t *testing.T, s *site, o ncn.InstallOrder) {
-		must(t, s.Arm(ctx, o))
+	withRunningOrder(t, func(ctx context.Context, t *testing.T, s *site, o ncn.InstallOrder) {
+		require.NoError(t, s.Arm(ctx, o))
+
 		var clients sync.WaitGroup
 		for range 60 {
 			clients.Go(func() { s.request(nodeAddr, "/boot/ipxe", "") })
 		}
 		clients.Wait()
-		if stored := len(s.signals("r1")); stored > maxFetches+2 {
-			t.Errorf("the journal has %d requests", stored)
-		}
+
+		require.LessOrEqual(t, len(s.signals("r1")), maxFetches+2)
 		s.wantStage(ncn.InstallRefused)
 		s.wantDiskBoot()
 	})
 }
 
 func TestFailureIsReportedAsOneShortLine(t *testing.T) {
-	scenario(t, func(ctx context.Context, t *testing.T, s *site, o ncn.InstallOrder) {
+	withRunningOrder(t, func(ctx context.Context, t *testing.T, s *site, o ncn.InstallOrder) {
 		identity := s.armAndBegin(ctx, o)
+
 		s.wantStatus(http.StatusBadRequest, "/boot/failed", identity+"reason "+strings.Repeat("x", 70_000))
 		s.wantStatus(http.StatusOK, "/boot/failed", identity+"reason no mirror\x1b[2J"+strings.Repeat("x", 50_000))
+
 		reason := s.wantStage(ncn.InstallFailed).Reason
-		if !strings.HasPrefix(reason, "no mirror") || strings.Contains(reason, "\x1b") ||
-			len(reason) > 2*maxReasonBytes {
-			t.Errorf("got the reason %.80q of %d bytes", reason, len(reason))
-		}
+		require.Regexp(t, "^no mirror", reason)
+		require.NotContains(t, reason, "\x1b")
+		require.LessOrEqual(t, len(reason), 2*maxReasonBytes)
+
 		s.wantStatus(http.StatusForbidden, "/boot/done", identity+"hostkey "+hostKey)
 		s.wantStatus(http.StatusForbidden, "/kickstart/debian.ipxe", "")
 	})
@@ -220,10 +217,11 @@ func (s *site) racingController(e eventType, before func() error) *site {
 }
 
 func TestDisarmOvertakesBegin(t *testing.T) {
-	scenario(t, func(ctx context.Context, t *testing.T, s *site, o ncn.InstallOrder) {
+	withRunningOrder(t, func(ctx context.Context, t *testing.T, s *site, o ncn.InstallOrder) {
 		identity := s.armAndAsk(ctx, o)
-		must(t, s.Admit(ctx, o))
+		require.NoError(t, s.Admit(ctx, o))
 		slow := s.racingController(eventBegun, func() error { return s.Disarm(t.Context(), o.Node) })
+
 		slow.wantStatus(http.StatusForbidden, "/boot/begin", identity+rightMachine)
 		s.wantStage(ncn.InstallRefused)
 	})
@@ -235,22 +233,24 @@ func TestEndOfRunOvertakesBegin(t *testing.T) {
 		var identity string
 		s.inAbandonedRun(o, func(ctx context.Context) {
 			identity = s.armAndAsk(ctx, o)
-			must(t, s.Admit(ctx, o))
+			require.NoError(t, s.Admit(ctx, o))
 		})
 		slow := s.racingController(eventBegun, func() error { return s.resume(o, func(context.Context) {}) })
+
 		slow.wantStatus(http.StatusForbidden, "/boot/begin", identity+rightMachine)
 	})
 }
 
 func TestOnlyOneOfTwoInstallersGetsTheDisks(t *testing.T) {
-	scenario(t, func(ctx context.Context, t *testing.T, s *site, o ncn.InstallOrder) {
-		must(t, s.Arm(ctx, o))
+	withRunningOrder(t, func(ctx context.Context, t *testing.T, s *site, o ncn.InstallOrder) {
+		require.NoError(t, s.Arm(ctx, o))
 		first := s.boot()
 		second := strings.Replace(first, "secret 0", "secret X", 1)
 		slow := s.racingController(eventAsked, func() error {
 			s.wantStatus(http.StatusServiceUnavailable, "/boot/begin", first+rightMachine)
 			return s.Admit(ctx, o)
 		})
+
 		slow.wantStatus(http.StatusForbidden, "/boot/begin", second+rightMachine)
 		slow.wantStatus(http.StatusOK, "/boot/begin", first+rightMachine)
 	})
@@ -258,15 +258,16 @@ func TestOnlyOneOfTwoInstallersGetsTheDisks(t *testing.T) {
 
 func TestFailingJournalIsNoRefusal(t *testing.T) {
 	for _, kind := range []lifecycle.Kind{lifecycle.Denied, lifecycle.Unknown, lifecycle.Invalid} {
-		scenario(t, func(ctx context.Context, t *testing.T, s *site, o ncn.InstallOrder) {
-			identity := s.armAndAsk(ctx, o)
-			must(t, s.Admit(ctx, o))
-			broken := s.racingController(eventBegun, func() error { return kind.Errorf("/srv/journal") })
-			response := broken.wantStatus(http.StatusServiceUnavailable, "/boot/begin", identity+rightMachine)
-			if strings.Contains(response, "/srv") {
-				t.Errorf("the client gets the journal's error: %q", response)
-			}
-			broken.wantStatus(http.StatusOK, "/boot/begin", identity+rightMachine)
+		t.Run(string(kind), func(t *testing.T) {
+			withRunningOrder(t, func(ctx context.Context, t *testing.T, s *site, o ncn.InstallOrder) {
+				identity := s.armAndAsk(ctx, o)
+				require.NoError(t, s.Admit(ctx, o))
+				broken := s.racingController(eventBegun, func() error { return kind.Errorf("/srv/journal") })
+
+				response := broken.wantStatus(http.StatusServiceUnavailable, "/boot/begin", identity+rightMachine)
+				require.NotContains(t, response, "/srv", "the client must not see the journal's error")
+				broken.wantStatus(http.StatusOK, "/boot/begin", identity+rightMachine)
+			})
 		})
 	}
 }
@@ -274,7 +275,7 @@ func TestFailingJournalIsNoRefusal(t *testing.T) {
 // resume continues an abandoned run with another step, and ends the run.
 func (s *site) resume(o ncn.InstallOrder, step func(context.Context)) error {
 	planner := func(context.Context, string, json.RawMessage, json.RawMessage) (*lifecycle.Plan, error) {
-		return planOf(o, func(ctx context.Context) error {
+		return singleStepPlan(o, func(ctx context.Context) error {
 			step(ctx)
 			return nil
 		}), nil
@@ -290,16 +291,18 @@ func TestAdmissionOfADeadOwnerLapses(t *testing.T) {
 				var identity string
 				s.inAbandonedRun(o, func(ctx context.Context) {
 					identity = s.armAndAsk(ctx, o)
-					must(t, s.Admit(ctx, o))
+					require.NoError(t, s.Admit(ctx, o))
 				})
+
 				other := s.otherController()
 				if !isResumed {
 					time.Sleep(admissionLifetime)
 					other.wantStatus(http.StatusServiceUnavailable, "/boot/begin", identity+rightMachine)
 				}
-				must(t, s.resume(o, func(ctx context.Context) {
+
+				require.NoError(t, s.resume(o, func(ctx context.Context) {
 					other.wantStatus(http.StatusServiceUnavailable, "/boot/begin", identity+rightMachine)
-					must(t, s.Admit(ctx, o))
+					require.NoError(t, s.Admit(ctx, o))
 					other.wantStatus(http.StatusOK, "/boot/begin", identity+rightMachine)
 				}))
 			})
@@ -308,16 +311,16 @@ func TestAdmissionOfADeadOwnerLapses(t *testing.T) {
 }
 
 func TestPollingAdmitStaysValidAndStoresLittle(t *testing.T) {
-	scenario(t, func(ctx context.Context, t *testing.T, s *site, o ncn.InstallOrder) {
+	withRunningOrder(t, func(ctx context.Context, t *testing.T, s *site, o ncn.InstallOrder) {
 		identity := s.armAndAsk(ctx, o)
+
 		for range 200 {
-			must(t, s.Admit(ctx, o))
+			require.NoError(t, s.Admit(ctx, o))
 			time.Sleep(3 * time.Second)
 		}
+
 		s.wantStatus(http.StatusOK, "/boot/begin", identity+rightMachine)
-		if stored := len(s.signals("r1")); stored > 20 {
-			t.Errorf("the journal has %d requests", stored)
-		}
+		require.LessOrEqual(t, len(s.signals("r1")), 20)
 	})
 }
 
@@ -327,8 +330,9 @@ func TestEndedRunIsDisarmed(t *testing.T) {
 		var identity string
 		s.inRun(o, func(ctx context.Context) {
 			identity = s.armAndAsk(ctx, o)
-			must(t, s.Admit(ctx, o))
+			require.NoError(t, s.Admit(ctx, o))
 		})
+
 		s.wantStage(ncn.InstallRefused)
 		s.wantStatus(http.StatusForbidden, "/boot/begin", identity+rightMachine)
 		s.wantStatus(http.StatusForbidden, "/kickstart/debian.ipxe", "")
@@ -339,22 +343,26 @@ func TestEndedRunIsDisarmed(t *testing.T) {
 func TestRetryDoesNotReviveAnOrder(t *testing.T) {
 	o := &order{}
 	o.apply(event{Type: eventArm, Terms: &terms{ID: "r1"}, Rev: 2})
+
 	o.applyRecords([]journal.Record{{Rev: 3, Type: journal.RecordEnd}, {Rev: 4, Type: journal.RecordRetry}})
-	if o.isLive() {
-		t.Errorf("the order is %s", o.stage)
-	}
+
+	require.False(t, o.isLive(), "the order is %s", o.stage)
 }
 
 func TestEndedRunTakesReportsAndServesNoFiles(t *testing.T) {
 	for stage, report := range map[ncn.InstallStage]string{ncn.InstallDone: "done", ncn.InstallFailed: "failed"} {
-		synctest.Test(t, func(t *testing.T) {
-			s, o := newSite(t), newOrder("r1")
-			var identity string
-			s.inRun(o, func(ctx context.Context) { identity = s.armAndBegin(ctx, o) })
-			s.wantStatus(http.StatusForbidden, "/kickstart/debian-12.base.tar.zst", "")
-			s.wantStatus(http.StatusForbidden, "/boot/fai/debian.tar", "")
-			s.wantStatus(http.StatusOK, "/boot/"+report, identity+"hostkey "+hostKey)
-			s.wantStage(stage)
+		t.Run(report, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s, o := newSite(t), newOrder("r1")
+				var identity string
+				s.inRun(o, func(ctx context.Context) { identity = s.armAndBegin(ctx, o) })
+
+				s.wantStatus(http.StatusForbidden, "/kickstart/debian-12.base.tar.zst", "")
+				s.wantStatus(http.StatusForbidden, "/boot/fai/debian.tar", "")
+
+				s.wantStatus(http.StatusOK, "/boot/"+report, identity+"hostkey "+hostKey)
+				s.wantStage(stage)
+			})
 		})
 	}
 }
@@ -365,12 +373,12 @@ func TestInstallationOutlivesItsRun(t *testing.T) {
 		var identity string
 		s.inRun(o, func(ctx context.Context) { identity = s.armAndBegin(ctx, o) })
 		s.inRun(newOrder("reboot"), func(context.Context) {})
+
 		s.wantStatus(http.StatusForbidden, "/boot/begin", identity+rightMachine)
 		s.wantStatus(http.StatusForbidden, "/kickstart/debian-12.base.tar.zst", "")
+
 		s.otherController().wantStatus(http.StatusOK, "/boot/done", identity+"hostkey "+hostKey)
-		if status := s.wantStage(ncn.InstallDone); status.Order != "r1" {
-			t.Errorf("got the status %+v", status)
-		}
+		require.Equal(t, "r1", s.wantStage(ncn.InstallDone).Order)
 	})
 }
 
@@ -380,25 +388,25 @@ func TestNewOrderReplacesAHangingInstallation(t *testing.T) {
 		var old string
 		s.inRun(first, func(ctx context.Context) { old = s.armAndBegin(ctx, first) })
 		fetched := s.wantStage(ncn.InstallBegun).Fetched
+
 		s.inRun(second, func(ctx context.Context) {
-			must(t, s.Arm(ctx, second))
+			require.NoError(t, s.Arm(ctx, second))
 			s.wantStatus(http.StatusOK, "/boot/done", old+"hostkey "+hostKey)
-			if status := s.wantStage(ncn.InstallArmed); status.Fetched != fetched || status.HostKeys != nil {
-				t.Errorf("got the status %+v, want Fetched %d and no key", status, fetched)
-			}
+			status := s.wantStage(ncn.InstallArmed)
+			require.Equal(t, fetched, status.Fetched)
+			require.Nil(t, status.HostKeys, "the old installer's report does not count for the new order")
+
 			s.boot()
-			must(t, s.Disarm(t.Context(), second.Node))
-			must(t, s.Disarm(t.Context(), second.Node))
-			if s.wantStage(ncn.InstallRefused).Fetched != fetched+1 {
-				t.Error("Fetched does not count the boot alone")
-			}
+			require.NoError(t, s.Disarm(t.Context(), second.Node))
+			require.NoError(t, s.Disarm(t.Context(), second.Node))
+			require.Equal(t, fetched+1, s.wantStage(ncn.InstallRefused).Fetched, "only the boot counts")
 			s.wantStatus(http.StatusForbidden, "/kickstart/debian.ipxe", "")
 		})
 	})
 }
 
 func TestPublicHandlerCannotSendTheOwnersEvents(t *testing.T) {
-	scenario(t, func(ctx context.Context, t *testing.T, s *site, _ ncn.InstallOrder) {
+	withRunningOrder(t, func(ctx context.Context, t *testing.T, s *site, _ ncn.InstallOrder) {
 		for _, e := range []eventType{eventArm, eventAdmit, eventDisarm, journal.ActionCancel} {
 			_, err := s.director.report(ctx, "r1", event{Type: e})
 			wantKind(t, err, lifecycle.Internal)
@@ -408,7 +416,7 @@ func TestPublicHandlerCannotSendTheOwnersEvents(t *testing.T) {
 
 func TestCheckRefusesOrders(t *testing.T) {
 	twins := lifecycle.StaticInventory{{Name: "n1", Addr: nodeAddr}, {Name: "n2", Addr: nodeAddr + ":2222"}}
-	for name, change := range map[string]func(*ncn.InstallOrder){
+	tests := map[string]func(*ncn.InstallOrder){
 		"keeps data":       func(o *ncn.InstallOrder) { o.KeepsData = true },
 		"global data":      func(o *ncn.InstallOrder) { o.GlobalData = map[string]any{"a": 1} },
 		"no disk":          func(o *ncn.InstallOrder) { o.Erase = nil },
@@ -419,19 +427,21 @@ func TestCheckRefusesOrders(t *testing.T) {
 		"hostile image":    func(o *ncn.InstallOrder) { o.Image = &ncn.ImageRef{Path: "debian", Version: "12\nerase x"} },
 		"not allowed":      func(o *ncn.InstallOrder) { o.Node.Addr = "10.78.0.11" },
 		"address of other": func(o *ncn.InstallOrder) { o.Host = (&ncn.Site{Inventory: twins}).Host("n1") },
-	} {
+	}
+
+	for name, change := range tests {
 		t.Run(name, func(t *testing.T) {
 			s := newSite(t, func(c *Config) { c.Server.Allow = []netip.Prefix{netip.MustParsePrefix("10.77.0.0/24")} })
 			o := newOrder("r1")
-			must(t, s.Check(t.Context(), ncn.InstallOrder{Node: o.Node})) // as CheckBootable asks
+			require.NoError(t, s.Check(t.Context(), ncn.InstallOrder{Node: o.Node})) // as CheckBootable asks
 			change(&o)
-			if err := s.Check(t.Context(), o); err == nil || lifecycle.KindOf(err).Temporary() {
-				t.Errorf("got %v, want a refusal", err)
-			}
+
+			err := s.Check(t.Context(), o)
+			require.Error(t, err)
+			require.False(t, lifecycle.KindOf(err).Temporary(), "%v", err)
+
 			s.inRun(o, func(ctx context.Context) {
-				if s.Arm(ctx, o) == nil {
-					t.Error("Arm accepts the order")
-				}
+				require.Error(t, s.Arm(ctx, o))
 				s.wantStage("")
 			})
 		})
@@ -439,16 +449,17 @@ func TestCheckRefusesOrders(t *testing.T) {
 }
 
 func TestAddressOfAnArmedNodeIsRefused(t *testing.T) {
-	scenario(t, func(ctx context.Context, t *testing.T, s *site, o ncn.InstallOrder) {
-		must(t, s.Arm(ctx, o))
+	withRunningOrder(t, func(ctx context.Context, t *testing.T, s *site, o ncn.InstallOrder) {
+		require.NoError(t, s.Arm(ctx, o))
 		twin := newOrder("r2")
 		twin.Node.Name = "n2"
+
 		wantKind(t, s.otherController().Check(t.Context(), twin), lifecycle.Precondition)
 	})
 }
 
 func TestArmNeedsARunInTheSameJournal(t *testing.T) {
-	scenario(t, func(ctx context.Context, t *testing.T, s *site, o ncn.InstallOrder) {
+	withRunningOrder(t, func(ctx context.Context, t *testing.T, s *site, o ncn.InstallOrder) {
 		wantKind(t, s.Arm(t.Context(), o), lifecycle.Invalid)
 		wantKind(t, newSite(t).Check(ctx, o), lifecycle.Precondition)
 		o.Node.Name = "n2"
@@ -457,7 +468,7 @@ func TestArmNeedsARunInTheSameJournal(t *testing.T) {
 }
 
 func TestBadConfigurationIsInvalid(t *testing.T) {
-	for name, change := range map[string]func(*Config){
+	tests := map[string]func(*Config){
 		"no journal":     func(c *Config) { c.Journal = nil },
 		"no content":     func(c *Config) { c.Server.Content = nil },
 		"no URL":         func(c *Config) { c.Server.BaseURL = "" },
@@ -469,7 +480,9 @@ func TestBadConfigurationIsInvalid(t *testing.T) {
 		"no port":        func(c *Config) { c.Listen = "8080" },
 		"TLS by nobody":  func(c *Config) { c.Listen, c.Server.BaseURL = ":443", "https://head" },
 		"trusts headers": func(c *Config) { c.Server.TrustHeaders = true },
-	} {
+	}
+
+	for name, change := range tests {
 		t.Run(name, func(t *testing.T) {
 			s := newSite(t, change)
 			wantKind(t, s.Check(t.Context(), newOrder("r1")), lifecycle.Invalid)
@@ -477,9 +490,14 @@ func TestBadConfigurationIsInvalid(t *testing.T) {
 			s.wantStatus(http.StatusServiceUnavailable, "/boot/ipxe", "")
 		})
 	}
-	must(t, newSite(t, func(c *Config) { c.AuthorizedKeys, c.OwnLogin = nil, true }).cfg.Check())
-	withOptions := []string{"cert-authority " + loginKey + "\n"}
-	must(t, newSite(t, func(c *Config) { c.AuthorizedKeys = withOptions }).cfg.Check())
+
+	t.Run("valid: the image has its own login", func(t *testing.T) {
+		require.NoError(t, newSite(t, func(c *Config) { c.AuthorizedKeys, c.OwnLogin = nil, true }).cfg.Check())
+	})
+	t.Run("valid: a key with options", func(t *testing.T) {
+		keys := []string{"cert-authority " + loginKey + "\n"}
+		require.NoError(t, newSite(t, func(c *Config) { c.AuthorizedKeys = keys }).cfg.Check())
+	})
 }
 
 func TestListedNodeGivesAddressAndAttributes(t *testing.T) {
@@ -487,16 +505,15 @@ func TestListedNodeGivesAddressAndAttributes(t *testing.T) {
 		nodes, err := bootsrv.NewIndex([]bootsrv.Node{{
 			Name: "n1", Addrs: []netip.Addr{netip.MustParseAddr(nodeAddr)}, Attributes: map[string]string{"rack": "r7"},
 		}})
-		must(t, err)
+		require.NoError(t, err)
 		s, o := newSite(t, func(c *Config) { c.Server.Nodes = nodes }), newOrder("r1")
 		o.Node.Addr = "192.0.2.1" // for SSH
 		s.write("facts.tmpl", "{{.name}} {{.attr.rack}} {{.attr._order}} {{.attr._image_path}}")
 		s.wantStatus(http.StatusForbidden, "/kickstart/facts", "")
+
 		s.inRun(o, func(ctx context.Context) {
-			must(t, s.Arm(ctx, o))
-			if got := s.wantStatus(http.StatusOK, "/kickstart/facts", ""); got != "n1 r7 r1 debian" {
-				t.Errorf("got %q", got)
-			}
+			require.NoError(t, s.Arm(ctx, o))
+			require.Equal(t, "n1 r7 r1 debian", s.wantStatus(http.StatusOK, "/kickstart/facts", ""))
 		})
 	})
 }
@@ -507,8 +524,10 @@ func TestAdmittedInstallerDoesNotBeginAfterCancel(t *testing.T) {
 		s.inRun(newOrder("job"), func(context.Context) {})
 		s.inRun(o, func(ctx context.Context) {
 			identity := s.armAndAsk(ctx, o)
-			must(t, s.Admit(ctx, o))
-			must(t, s.cfg.Journal.Signal(ctx, "job", journal.Request{Action: journal.ActionCancel}))
+			require.NoError(t, s.Admit(ctx, o))
+
+			require.NoError(t, s.cfg.Journal.Signal(ctx, "job", journal.Request{Action: journal.ActionCancel}))
+
 			s.otherController().wantStatus(http.StatusServiceUnavailable, "/boot/begin", identity+rightMachine)
 			s.wantStage(ncn.InstallAsking)
 		})

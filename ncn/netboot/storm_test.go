@@ -13,6 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/journal"
@@ -24,20 +26,22 @@ var stormNodes = flag.Int("storm.nodes", 20, "nodes that ask at once in TestStor
 // TestStorm sends each request from all nodes at once, over new connections, to a controller that
 // has seen none of the orders. Each run has 31 steps, and waits in the middle one.
 func TestStorm(t *testing.T) {
-	if probe, err := net.Listen("tcp", "127.1.0.1:0"); err != nil {
-		t.Skip("the storm is NOT played; its nodes need all of 127.0.0.0/8:", err)
-	} else {
-		must(t, probe.Close())
+	probe, err := net.Listen("tcp", "127.1.0.1:0")
+	if err != nil {
+		t.Skip("the nodes need all of 127.0.0.0/8:", err)
 	}
+	require.NoError(t, probe.Close())
+
 	owner := newSite(t, func(c *Config) { c.Journal = journal.NewDir(t.TempDir()) })
 	listenAt(freeAddr(t))(&owner.cfg)
 	server := owner.otherController()
-	must(t, server.listener.listen(t.Context()))
+	require.NoError(t, server.listener.listen(t.Context()))
 
 	nodes := make([]*stormNode, *stormNodes)
 	for i := range nodes {
 		nodes[i] = startStormNode(t, owner, i)
 	}
+
 	forAll := func(do func(n *stormNode) error) time.Duration {
 		var all sync.WaitGroup
 		start := time.Now()
@@ -56,11 +60,13 @@ func TestStorm(t *testing.T) {
 		took := forAll(func(n *stormNode) error { return n.ask(t.Context(), url, body, want) })
 		t.Logf("netboot: %s: the last of %d nodes has its response after %v", name, len(nodes), took)
 	}
+
 	forAll(func(n *stormNode) error { return owner.Arm(<-n.run, n.order) })
 	ask("ticket", "/boot/ipxe", "", http.StatusOK)
 	ask("boot script", "/kickstart/debian.ipxe", "", http.StatusOK)
 	ask("FAI's configuration", "/boot/fai/debian.tar", "", http.StatusOK)
 	ask("first begin", "/boot/begin", rightMachine, http.StatusServiceUnavailable)
+
 	forAll(func(n *stormNode) error { return owner.Admit(<-n.run, n.order) })
 	ask("admitted begin", "/boot/begin", rightMachine, http.StatusOK)
 	ask("done", "/boot/done", "hostkey "+hostKey, http.StatusOK)
@@ -76,7 +82,7 @@ type stormNode struct {
 func startStormNode(t *testing.T, s *site, i int) *stormNode {
 	n := &stormNode{order: newOrder(fmt.Sprint("r", i)), run: make(chan context.Context)}
 	n.order.Node = lifecycle.Node{Name: fmt.Sprint("n", i), Addr: fmt.Sprintf("127.1.%d.%d", i/250, i%250+1)}
-	plan := planOf(n.order, func(ctx context.Context) error {
+	plan := singleStepPlan(n.order, func(ctx context.Context) error {
 		for {
 			select {
 			case n.run <- ctx:
@@ -85,6 +91,8 @@ func startStormNode(t *testing.T, s *site, i int) *stormNode {
 			}
 		}
 	})
+
+	// Pad the plan to the size of a real one, with steps at both ends.
 	plan.Facts = []byte(`"` + strings.Repeat("f", 4000) + `"`)
 	for k := range 30 {
 		plan.Steps = slices.Insert(plan.Steps, k%2*len(plan.Steps), lifecycle.Step{
@@ -92,6 +100,7 @@ func startStormNode(t *testing.T, s *site, i int) *stormNode {
 			Effect: lifecycle.Idempotent, Do: func(context.Context) error { return nil },
 		})
 	}
+
 	var run sync.WaitGroup
 	run.Go(func() {
 		defer close(n.run)
@@ -112,15 +121,20 @@ func (n *stormNode) ask(ctx context.Context, url, body string, want int) error {
 	if err != nil {
 		return err
 	}
+
 	dialer := &net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(n.order.Node.Addr)}}
 	response, err := (&http.Transport{DialContext: dialer.DialContext, DisableKeepAlives: true}).RoundTrip(request)
 	if err != nil {
 		return err
 	}
 	defer response.Body.Close()
+
 	reply, err := io.ReadAll(response.Body)
-	if err != nil || response.StatusCode != want {
-		return fmt.Errorf("%s: got %d %.80q, want %d: %w", url, response.StatusCode, reply, want, err)
+	if err != nil {
+		return fmt.Errorf("%s: %w", url, err)
+	}
+	if response.StatusCode != want {
+		return fmt.Errorf("%s: got %d %.80q, want %d", url, response.StatusCode, reply, want)
 	}
 	if n.identity == "" {
 		n.identity = identityOf(string(reply))

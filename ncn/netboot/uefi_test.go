@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -38,16 +40,17 @@ func (m *machine) putBootEntry(number uint16, partition string) {
 	path := "\x03\x0b\x25\x00" + strings.Repeat("\x00", 33)
 	if partition != "" {
 		guid, err := hex.DecodeString(strings.ReplaceAll(partition, "-", ""))
-		must(m.t, err)
+		require.NoError(m.t, err)
 		for _, field := range [][]byte{guid[:4], guid[4:6], guid[6:8]} {
 			slices.Reverse(field)
 		}
 		path = "\x04\x01\x2a\x00\x01" + strings.Repeat("\x00", 19) + string(guid) + "\x02\x02"
 	}
 	path += "\x7f\xff\x04\x00"
+
 	const active, label = "\x01\x00\x00\x00", "A\x00\x00\x00"
 	length := string([]byte{byte(len(path)), 0})
-	m.put(efiVariable(fmt.Sprintf("Boot%04X", number)), attributes+active+length+label+path)
+	m.writeFile(efiVariable(fmt.Sprintf("Boot%04X", number)), attributes+active+length+label+path)
 }
 
 // The numbers of boot entries. 0x0a is a line feed, and 0x2acc shows the order of the bytes.
@@ -60,10 +63,11 @@ func (m *machine) beginWithUEFI(order ...uint16) {
 	} {
 		m.putBootEntry(number, partition)
 	}
-	m.put(efiVariable("BootOrder"), encodeBootOrder(order))
-	m.put("partitions", "/dev/sda1 "+keptPartition+"\n/dev/sdb1 "+oldPartition+"\n")
-	m.beginPlainly()
-	m.put("partitions", "/dev/sda1 "+keptPartition+"\n/dev/sdb1 "+newPartition+"\n")
+	m.writeFile(efiVariable("BootOrder"), encodeBootOrder(order))
+	m.writeFile("partitions", "/dev/sda1 "+keptPartition+"\n/dev/sdb1 "+oldPartition+"\n")
+
+	m.wantPlainDisksErased()
+	m.writeFile("partitions", "/dev/sda1 "+keptPartition+"\n/dev/sdb1 "+newPartition+"\n")
 }
 
 func TestGuardKeepsTheBootOrder(t *testing.T) {
@@ -71,24 +75,48 @@ func TestGuardKeepsTheBootOrder(t *testing.T) {
 	const network, old, kept, other, fresh = networkEntry, oldEntry, keptEntry, otherEntry, newEntry
 	usual, want := order{network, old, kept}, order{network, fresh, kept}
 	cases := map[string]struct {
-		before, created, installed, want order
-		fails                            bool
+		before    order // the boot order before the installation
+		created   order // the entries that the installer creates
+		installed order // the boot order that the installer leaves
+		want      order
+		fails     bool
 	}{
-		"entry outside the order": {usual, order{fresh}, usual, want, false},
-		"entry put first":         {usual, order{fresh}, order{fresh, network, old, kept}, want, false},
-		"number used again":       {usual, order{old}, order{old, network, kept}, usual, false},
+		"entry outside the order": {before: usual, created: order{fresh}, installed: usual, want: want},
+		"entry put first": {
+			before:    usual,
+			created:   order{fresh},
+			installed: order{fresh, network, old, kept},
+			want:      want,
+		},
+		"number used again": {before: usual, created: order{old}, installed: order{old, network, kept}, want: usual},
 		"disk first": {
-			order{old, network}, order{fresh}, order{old, network}, order{fresh, network}, false,
+			before:    order{old, network},
+			created:   order{fresh},
+			installed: order{old, network},
+			want:      order{fresh, network},
 		},
 		"no old entry": {
-			order{network, kept}, order{fresh}, order{fresh, network, kept}, order{network, kept, fresh}, false,
+			before:    order{network, kept},
+			created:   order{fresh},
+			installed: order{fresh, network, kept},
+			want:      order{network, kept, fresh},
 		},
-		"no new entry": {usual, nil, usual, usual, false},
+		"no new entry": {before: usual, installed: usual, want: usual},
 		"mirror, and an entry of the site": {
-			usual, order{fresh, 0x20}, order{other, 0x20, fresh}, order{network, fresh, 0x20, kept, other}, false,
+			before:    usual,
+			created:   order{fresh, 0x20},
+			installed: order{other, 0x20, fresh},
+			want:      order{network, fresh, 0x20, kept, other},
 		},
-		"failed installation": {usual, order{fresh}, order{fresh, network, old, kept}, want, true},
+		"failed installation": {
+			before:    usual,
+			created:   order{fresh},
+			installed: order{fresh, network, old, kept},
+			want:      want,
+			fails:     true,
+		},
 	}
+
 	for name, c := range level.SampleNamed(t, cases, "entry put first", "disk first") {
 		t.Run(name, func(t *testing.T) {
 			withMachine(t, plainDisks, func(m *machine) {
@@ -96,16 +124,16 @@ func TestGuardKeepsTheBootOrder(t *testing.T) {
 				for _, number := range c.created {
 					m.putBootEntry(number, newPartition)
 				}
-				m.put(efiVariable("BootOrder"), encodeBootOrder(c.installed))
-				command, argument := "done", m.top+"/target"
+				m.writeFile(efiVariable("BootOrder"), encodeBootOrder(c.installed))
+
+				command, argument := "done", m.root+"/target"
 				if c.fails {
 					command = "failed"
 				}
-				_, _, err := m.guard(command, argument)
-				must(t, err)
-				if got, want := m.get(efiVariable("BootOrder")), encodeBootOrder(c.want); got != want {
-					t.Errorf("got the BootOrder % x, want % x", got, want)
-				}
+				_, _, err := m.runGuard(command, argument)
+
+				require.NoError(t, err)
+				require.Equal(t, encodeBootOrder(c.want), m.readFile(efiVariable("BootOrder")))
 			})
 		})
 	}
@@ -115,12 +143,13 @@ func TestGuardFailsIfTheFirmwareIgnoresTheBootOrder(t *testing.T) {
 	withMachine(t, plainDisks, func(m *machine) {
 		m.beginWithUEFI(networkEntry, oldEntry)
 		m.putBootEntry(newEntry, newPartition)
-		dd := filepath.Join(m.top, "bin/dd")
-		must(t, os.Remove(dd))
-		must(t, os.Symlink("../machine.sh", dd)) // succeeds, and writes nothing
-		if _, _, err := m.guard("done", m.top+"/target"); err == nil {
-			t.Error("done has succeeded")
-		}
+		dd := filepath.Join(m.root, "bin/dd")
+		require.NoError(t, os.Remove(dd))
+		require.NoError(t, os.Symlink("../machine.sh", dd)) // succeeds, and writes nothing
+
+		_, _, err := m.runGuard("done", m.root+"/target")
+
+		require.Error(t, err)
 		m.wantStage(ncn.InstallFailed)
 	})
 }
@@ -128,7 +157,7 @@ func TestGuardFailsIfTheFirmwareIgnoresTheBootOrder(t *testing.T) {
 // In Debian 12, FAI only suggests dosfstools, and GRUB only recommends efibootmgr.
 func TestFAIHookErasesNothingWithoutTheProgramsForUEFI(t *testing.T) {
 	const grub, manager = "./usr/lib/grub/x86_64-efi/modinfo.sh ", "./usr/bin/efibootmgr "
-	for name, c := range map[string]struct {
+	tests := map[string]struct {
 		mkfs, base string
 		want       ncn.InstallStage
 	}{
@@ -136,16 +165,20 @@ func TestFAIHookErasesNothingWithoutTheProgramsForUEFI(t *testing.T) {
 		"no dosfstools": {"mkfs.ext4", grub + manager, ncn.InstallRefused},
 		"no efibootmgr": {"mkfs.vfat", grub, ncn.InstallRefused},
 		"GRUB for BIOS": {"mkfs.vfat", "./usr/lib/grub/i386-pc/modinfo.sh " + manager, ncn.InstallRefused},
-	} {
+	}
+
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			withMachine(t, plainDisks, func(m *machine) {
-				m.put(efiVariable("BootOrder"), encodeBootOrder([]uint16{networkEntry}))
-				m.put("bin/"+c.mkfs, "")
-				m.put("bin/tar", "#!/bin/sh\nprintf '%s\\n' "+c.base)
+				m.writeFile(efiVariable("BootOrder"), encodeBootOrder([]uint16{networkEntry}))
+				m.writeFile("bin/"+tt.mkfs, "")
+				m.writeFile("bin/tar", "#!/bin/sh\nprintf '%s\\n' "+tt.base)
+
 				_, log, _ := m.runFAIHook("")
-				m.wantStage(c.want)
-				if c.want == ncn.InstallRefused && !slices.Equal(slices.Compact(log), []string{rebooted}) {
-					t.Errorf("got the commands %q, want only a reboot", log)
+
+				m.wantStage(tt.want)
+				if tt.want == ncn.InstallRefused {
+					require.Equal(t, []string{rebooted}, slices.Compact(log))
 				}
 			})
 		})
