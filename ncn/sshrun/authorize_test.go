@@ -1,7 +1,6 @@
 package sshrun_test
 
 import (
-	"crypto/ed25519"
 	"crypto/rand"
 	"os"
 	"path/filepath"
@@ -16,24 +15,20 @@ import (
 )
 
 func TestNewSystemMustLetTheKeyIn(t *testing.T) {
-	generate := func() (ssh.Signer, string) {
-		_, private, err := ed25519.GenerateKey(nil)
-		require.NoError(t, err)
-		signer, err := ssh.NewSignerFromKey(private)
-		require.NoError(t, err)
-		return signer, strings.TrimSpace(string(ssh.MarshalAuthorizedKey(signer.PublicKey())))
-	}
-	key, own := generate()
-	authority, other := generate()
+	key, authority := keyFromSeed(t, "us"), keyFromSeed(t, "ca")
+	own, other := strings.TrimSpace(authorizedKeyLine(key)), strings.TrimSpace(authorizedKeyLine(authority))
 	path := filepath.Join(t.TempDir(), "id")
 	cfg := sshrun.Config{KeyFile: path + ".pub"}
 	require.NoError(t, os.WriteFile(cfg.KeyFile, []byte(own), 0o600))
+
+	// The login key is the default, and a list without it is rejected.
 	keys, err := cfg.KeysToAuthorize(nil)
 	require.NoError(t, err)
 	require.Equal(t, []string{own}, keys)
 	_, err = cfg.KeysToAuthorize([]string{other})
 	require.ErrorIs(t, err, lifecycle.Invalid)
 
+	// With a certificate, the list must have its authority.
 	certificate := &ssh.Certificate{Key: key.PublicKey(), CertType: ssh.UserCert, ValidPrincipals: []string{"root"}}
 	require.NoError(t, certificate.SignCert(rand.Reader, authority))
 	require.NoError(t, os.WriteFile(path+"-cert.pub", ssh.MarshalAuthorizedKey(certificate), 0o600))

@@ -1,8 +1,6 @@
 package sshrun_test
 
 import (
-	"crypto/sha256"
-	"encoding/pem"
 	"fmt"
 	"net"
 	"os"
@@ -13,31 +11,25 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
-	"golang.org/x/crypto/ssh"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/ncn/sshrun"
 )
 
 func TestConfigFile(t *testing.T) {
-	seed := sha256.Sum256([]byte("own key"))
-	key := ed25519Key(seed[:])
-	block, err := ssh.MarshalPrivateKey(key, "")
-	require.NoError(t, err)
-	public, err := ssh.NewPublicKey(key.Public())
-	require.NoError(t, err)
+	public := keyFromSeed(t, "own key").PublicKey()
 	local, err := user.Current()
 	require.NoError(t, err)
 	home := t.TempDir()
 	t.Setenv("HOME", home)
-	writeFile(t, home, "key", string(pem.EncodeToMemory(block)))
+	writeFile(t, home, "key", privateKeyPEM(t, "own key"))
 
 	const (
 		route  = "  HostName 127.0.0.1\n  Port NODEPORT\n"
 		common = "Host *\n  User ops\n  IdentityFile ~/missing\n  IdentityFile ~/key\n"
 		gate   = "Host gate\n  HostName 127.0.0.1\n  Port GATEPORT\n  User guard\n"
 	)
-	for name, tt := range map[string]struct {
+	tests := map[string]struct {
 		file, user         string
 		kind               lifecycle.Kind
 		nodeUser, gateUser string
@@ -47,7 +39,10 @@ func TestConfigFile(t *testing.T) {
 		"match":             {file: "Match host n1\n" + route + common, nodeUser: "ops"},
 		"Config goes first": {file: "Host n1\n" + route + common, user: "admin", nodeUser: "admin"},
 		"jump host": {
-			file: gate + "Host n1\n  ProxyJump gate\n" + route + common, user: "admin", nodeUser: "admin", gateUser: "guard",
+			file:     gate + "Host n1\n  ProxyJump gate\n" + route + common,
+			user:     "admin",
+			nodeUser: "admin",
+			gateUser: "guard",
 		},
 		"no user": {file: route + "IdentityFile ~/key\n", nodeUser: local.Username},
 		"jump host without a user": {
@@ -56,13 +51,18 @@ func TestConfigFile(t *testing.T) {
 		},
 		"loop of jump hosts": {file: gate + common + "  ProxyJump gate\n", kind: lifecycle.Invalid},
 		"proxy command":      {file: "Host n1\n  ProxyCommand nc %h %p\n" + route + common, kind: lifecycle.Invalid},
-		"late match":         {file: "Host n1\n" + route + common + "Match host 127.0.0.1\n  User ops\n", kind: lifecycle.Invalid},
-		"match exec":         {file: "Match exec true\n" + route + common, kind: lifecycle.Invalid},
-		"no usable key":      {file: "Host n1\n  IdentityFile ~/missing\n" + route, kind: lifecycle.Invalid},
-	} {
+		"late match": {
+			file: "Host n1\n" + route + common + "Match host 127.0.0.1\n  User ops\n",
+			kind: lifecycle.Invalid,
+		},
+		"match exec":    {file: "Match exec true\n" + route + common, kind: lifecycle.Invalid},
+		"no usable key": {file: "Host n1\n  IdentityFile ~/missing\n" + route, kind: lifecycle.Invalid},
+	}
+
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			node := (&testServer{session: echoSession, us: public}).listenOnLoopback(t)
-			jump := (&testServer{forwards: true, us: public}).listenOnLoopback(t)
+			node := (&testServer{session: echoSession, clientKey: public}).listenOnLoopback(t)
+			jump := (&testServer{forwards: true, clientKey: public}).listenOnLoopback(t)
 			_, nodePort, _ := net.SplitHostPort(node.addr)
 			_, gatePort, _ := net.SplitHostPort(jump.addr)
 			text := strings.NewReplacer("NODEPORT", nodePort, "GATEPORT", gatePort).Replace(tt.file)
@@ -70,19 +70,22 @@ func TestConfigFile(t *testing.T) {
 				ConfigFile: writeFile(t, t.TempDir(), "config", text), User: tt.user,
 				KnownHosts: knownHostsOf(t, node, jump),
 			}
+
 			err := runOnce(t, cfg, lifecycle.Node{Name: "n1", Addr: "192.0.2.1"})
+
 			require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
 			require.Equal(t, tt.nodeUser, node.lastUser())
 			require.Equal(t, tt.gateUser, jump.lastUser())
 		})
 	}
+
 	missing := sshrun.Config{ConfigFile: filepath.Join(home, "none")}
 	require.ErrorIs(t, runOnce(t, missing, lifecycle.Node{Name: "n1"}), lifecycle.Invalid)
 }
 
 func TestConfigFileAgreesWithOpenSSHOrIsRejected(t *testing.T) {
 	const rejected = ""
-	for name, tt := range map[string]struct{ file, included, user string }{
+	tests := map[string]struct{ file, included, user string }{
 		"further criteria":     {file: "Match host * exec \"false\"\nUser a", user: rejected},
 		"a user criterion":     {file: "Match user git\nPort 2", user: rejected},
 		"a pattern list":       {file: "Match host m*,N*\nUser a", user: "a"},
@@ -102,7 +105,9 @@ func TestConfigFileAgreesWithOpenSSHOrIsRejected(t *testing.T) {
 		"an included HostName": {file: "Include a*\nMatch host n1\nUser a", included: "HostName x", user: rejected},
 		"an Include loop":      {file: "Include a*", included: "Include a*", user: rejected},
 		"Include with a token": {file: "Include %h.conf", user: rejected},
-	} {
+	}
+
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			dir := filepath.Join(t.TempDir(), ".ssh")
 			t.Setenv("HOME", filepath.Dir(dir))
@@ -141,8 +146,9 @@ func TestAgentWithTooManyKeysNamesTheRemedy(t *testing.T) {
 	for i := range 7 {
 		seeds = append(seeds, fmt.Sprint("other", i))
 	}
-	s := (&testServer{session: echoSession}).listenOnLoopback(t)
+	s := startEchoServer(t)
 	cfg := sshrun.Config{AgentSocket: serveAgent(t, append(seeds, "us")...), KnownHosts: knownHostsOf(t, s)}
+
 	err := runOnce(t, cfg, s.asNode())
 	require.ErrorIs(t, err, lifecycle.Unauthenticated)
 	require.ErrorContains(t, err, ".pub file")

@@ -19,30 +19,33 @@ import (
 )
 
 func ExampleRunner_Run() {
+	// Start a fake node that accepts a new client key.
 	_, private, err := ed25519.GenerateKey(rand.Reader)
 	if err != nil {
 		log.Fatal(err)
 	}
-	us, err := ssh.NewSignerFromKey(private)
+	clientKey, err := ssh.NewSignerFromKey(private)
 	if err != nil {
 		log.Fatal(err)
 	}
 	cluster := fakes.New(fakes.Layout{Workers: 1})
-	server, err := fakessh.Serve(fakessh.Config{Cluster: cluster, AuthorizedKeys: []ssh.PublicKey{us.PublicKey()}})
+	authorized := []ssh.PublicKey{clientKey.PublicKey()}
+	server, err := fakessh.Serve(fakessh.Config{Cluster: cluster, AuthorizedKeys: authorized})
 	if err != nil {
 		log.Fatal(err)
 	}
 	defer func() { _ = server.Close() }()
+
 	dir, err := os.MkdirTemp("", "sshrun")
 	if err != nil {
 		log.Fatal(err)
 	}
 	defer func() { _ = os.RemoveAll(dir) }()
 
-	exec := sshrun.New(sshrun.Config{
-		Signers: []ssh.Signer{us}, KnownHosts: filepath.Join(dir, "known_hosts"), Timeout: time.Minute,
+	runner := sshrun.New(sshrun.Config{
+		Signers: []ssh.Signer{clientKey}, KnownHosts: filepath.Join(dir, "known_hosts"), Timeout: time.Minute,
 	})
-	defer func() { _ = exec.Close() }()
+	defer func() { _ = runner.Close() }()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 
@@ -52,13 +55,13 @@ func ExampleRunner_Run() {
 		Script: `IFS= read -r whom; printf '%s greets %s\n' "$(hostname)" "$whom"`,
 		Args:   []string{"$(reboot); the operator"},
 	}
-	_, err = exec.Run(ctx, node, greet)
+	_, err = runner.Run(ctx, node, greet)
 	fmt.Println("before its key is known:", lifecycle.KindOf(err))
 
-	if err := exec.SetHostKeys(ctx, node, []string{cluster.Machine("ncn-w001").PublicHostKey()}); err != nil {
+	if err := runner.SetHostKeys(ctx, node, []string{cluster.Machine("ncn-w001").PublicHostKey()}); err != nil {
 		log.Fatal(err)
 	}
-	result, err := exec.Run(ctx, node, greet)
+	result, err := runner.Run(ctx, node, greet)
 	if err != nil {
 		log.Fatal(err)
 	}

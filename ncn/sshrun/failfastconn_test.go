@@ -23,8 +23,10 @@ func TestWritersLearnOfTheEndFirst(t *testing.T) {
 	conn := sshrun.NewFailFastConn(readEOFConn{near})
 	_, err := conn.Write([]byte("x"))
 	require.NoError(t, err)
+
 	_, err = conn.Read(make([]byte, 1))
 	require.ErrorIs(t, err, io.EOF)
+
 	_, err = conn.Write([]byte("x"))
 	require.ErrorIs(t, err, io.ErrClosedPipe)
 }

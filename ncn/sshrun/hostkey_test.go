@@ -2,8 +2,6 @@ package sshrun_test
 
 import (
 	"crypto/rand"
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -37,165 +35,142 @@ func signHostCertificate(
 func TestHostKeys(t *testing.T) {
 	host, other, ca := keyFromSeed(t, "host"), keyFromSeed(t, "other"), keyFromSeed(t, "ca")
 	rsa := rsaKey(t)
-	at := func(s *testServer, k ssh.Signer) string {
-		return knownhosts.Line([]string{s.addr}, k.PublicKey()) + "\n"
+	cert := signHostCertificate(t, host, ca, "ncn-w001")
+	userCert := signHostCertificate(t, host, ca, "ncn-w001", func(c *ssh.Certificate) { c.CertType = ssh.UserCert })
+	expiredAt := func(at time.Time) ssh.Signer {
+		expire := func(c *ssh.Certificate) { c.ValidBefore = uint64(at.Unix()) }
+		return signHostCertificate(t, host, ca, "ncn-w001", expire)
 	}
-	named := func(s *testServer, prefix string, k ssh.Signer) string {
-		_, port, _ := strings.Cut(s.addr, ":")
-		return prefix + "[ncn-w001]:" + port + " " + authorizedKeyLine(k)
-	}
-	none := func(*testServer) string { return "" }
+	ourCA, otherCA := []ssh.PublicKey{ca.PublicKey()}, []ssh.PublicKey{other.PublicKey()}
+
+	// In a known_hosts line, <addr>, <name> and <hash> stand for the server, with its port.
+	line := func(hosts string, key ssh.Signer) string { return hosts + " " + authorizedKeyLine(key) }
+	const unknown, badCert = "the host is unknown", "certificate is not accepted"
+	type keys = []ssh.Signer
 	tests := map[string]struct {
-		server []ssh.Signer
-		known  func(s *testServer) string
-		cas    []ssh.PublicKey
-		says   string // "" is accepted
+		server  keys
+		known   string
+		cas     []ssh.PublicKey
+		wantErr string // empty if the host is accepted
 	}{
-		"known":         {[]ssh.Signer{host}, func(s *testServer) string { return at(s, host) }, nil, ""},
-		"known by name": {[]ssh.Signer{host}, func(s *testServer) string { return named(s, "", host) }, nil, ""},
-		"hashed": {[]ssh.Signer{host}, func(s *testServer) string {
-			return knownhosts.HashHostname(knownhosts.Normalize(s.addr)) + " " + authorizedKeyLine(host)
-		}, nil, ""},
-		"one of two": {
-			[]ssh.Signer{host}, func(s *testServer) string { return at(s, other) + at(s, host) }, nil, "",
-		},
-		"empty file": {[]ssh.Signer{host}, none, nil, "the host is unknown"},
-		"another host's": {
-			[]ssh.Signer{host}, func(*testServer) string {
-				return "ncn-w002 " + authorizedKeyLine(host)
-			}, nil, "the host is unknown",
-		},
+		"known":          {server: keys{host}, known: line("<addr>", host)},
+		"known by name":  {server: keys{host}, known: line("<name>", host)},
+		"hashed":         {server: keys{host}, known: line("<hash>", host)},
+		"one of two":     {server: keys{host}, known: line("<addr>", other) + line("<addr>", host)},
+		"empty file":     {server: keys{host}, wantErr: unknown},
+		"another host's": {server: keys{host}, known: line("ncn-w002", host), wantErr: unknown},
 		"changed": {
-			[]ssh.Signer{host}, func(s *testServer) string { return at(s, other) }, nil,
-			ssh.FingerprintSHA256(other.PublicKey()),
+			server:  keys{host},
+			known:   line("<addr>", other),
+			wantErr: ssh.FingerprintSHA256(other.PublicKey()),
 		},
 		"the name decides": {
-			[]ssh.Signer{host}, func(s *testServer) string {
-				return named(s, "", other) + at(s, host)
-			}, nil, "mismatch",
-		},
-		"revoked": {
-			[]ssh.Signer{host}, func(s *testServer) string {
-				return at(s, host) + "@revoked * " + authorizedKeyLine(host)
-			}, nil, "revoked",
-		},
-		"known type is asked for": {
-			[]ssh.Signer{host, rsa, ecdsaKey(t)}, func(s *testServer) string { return at(s, rsa) }, nil, "",
-		},
-		"another type": {
-			[]ssh.Signer{host}, func(s *testServer) string { return at(s, rsa) }, nil, "mismatch",
-		},
-		"certificate, CA in file": {
-			[]ssh.Signer{signHostCertificate(t, host, ca, "ncn-w001")}, func(s *testServer) string {
-				return named(s, "@cert-authority ", ca)
-			}, nil, "",
-		},
-		"certificate, CA given": {
-			[]ssh.Signer{signHostCertificate(t, host, ca, "ncn-w001")}, none, []ssh.PublicKey{ca.PublicKey()}, "",
-		},
-		"certificate of an IP": {
-			[]ssh.Signer{signHostCertificate(t, host, ca, "127.0.0.1")}, none, []ssh.PublicKey{ca.PublicKey()}, "",
-		},
-		"certificate and key": {
-			[]ssh.Signer{signHostCertificate(t, host, ca, "ncn-w001"), rsa},
-			func(s *testServer) string { return at(s, rsa) }, []ssh.PublicKey{ca.PublicKey()}, "",
-		},
-		"another's certificate": {
-			[]ssh.Signer{signHostCertificate(t, host, ca, "ncn-w002")}, none, []ssh.PublicKey{ca.PublicKey()},
-			"certificate is not accepted",
-		},
-		"another CA": {
-			[]ssh.Signer{signHostCertificate(t, host, other, "ncn-w001")}, none, []ssh.PublicKey{ca.PublicKey()},
-			"certificate is not accepted",
-		},
-		"user certificate": {
-			[]ssh.Signer{
-				signHostCertificate(t, host, ca, "ncn-w001", func(c *ssh.Certificate) { c.CertType = ssh.UserCert }),
-			}, none, []ssh.PublicKey{ca.PublicKey()}, "certificate is not accepted",
-		},
-		"expired certificate": {
-			[]ssh.Signer{
-				signHostCertificate(t, host, ca, "ncn-w001", func(c *ssh.Certificate) {
-					c.ValidBefore = uint64(time.Now().Add(-time.Hour).Unix())
-				}),
-			}, none, []ssh.PublicKey{ca.PublicKey()}, "expired",
-		},
-		"revoked CA": {
-			[]ssh.Signer{signHostCertificate(t, host, ca, "ncn-w001")}, func(*testServer) string {
-				return "@revoked * " + authorizedKeyLine(ca)
-			}, []ssh.PublicKey{ca.PublicKey()}, "revoked",
-		},
-		"revoked CA in file": {[]ssh.Signer{signHostCertificate(t, host, ca, "ncn-w001")}, func(s *testServer) string {
-			return named(s, "@cert-authority ", ca) + "@revoked * " + authorizedKeyLine(ca)
-		}, nil, "revoked"},
-		"revoked certified key": {
-			[]ssh.Signer{signHostCertificate(t, host, ca, "ncn-w001")}, func(*testServer) string {
-				return "@revoked * " + authorizedKeyLine(host)
-			}, []ssh.PublicKey{ca.PublicKey()}, "revoked",
-		},
-		"no certificate at all": {[]ssh.Signer{host}, none, []ssh.PublicKey{ca.PublicKey()}, "the host is unknown"},
-		"damaged line of the node": {
-			[]ssh.Signer{host}, func(s *testServer) string {
-				return strings.Replace(at(s, host), "AAAA", "AA=A", 1)
-			}, nil, "the host is unknown",
-		},
-		"unknown marker": {
-			[]ssh.Signer{host}, func(s *testServer) string {
-				return "@trusted " + at(s, host)
-			}, nil, "the host is unknown",
-		},
-		"key of a CA as a host key": {
-			[]ssh.Signer{host}, func(s *testServer) string {
-				return named(s, "@cert-authority ", host)
-			}, nil, "the host is unknown",
-		},
-		"host key as a CA": {
-			[]ssh.Signer{signHostCertificate(t, host, ca, "ncn-w001")}, func(s *testServer) string {
-				return named(s, "",
-					ca)
-			}, []ssh.PublicKey{other.PublicKey()}, "certificate is not accepted",
-		},
-		"CA of other hosts": {
-			[]ssh.Signer{signHostCertificate(t, host, ca, "ncn-w001")}, func(*testServer) string {
-				return "@cert-authority ncn-m* " + authorizedKeyLine(ca)
-			}, []ssh.PublicKey{other.PublicKey()}, "certificate is not accepted",
+			server:  keys{host},
+			known:   line("<name>", other) + line("<addr>", host),
+			wantErr: "mismatch",
 		},
 		"the port decides": {
-			[]ssh.Signer{host}, func(s *testServer) string {
-				return "ncn-w001 " + authorizedKeyLine(host) + at(s, other)
-			}, nil, "mismatch",
+			server:  keys{host},
+			known:   line("ncn-w001", host) + line("<addr>", other),
+			wantErr: "mismatch",
 		},
-		"CA, but a known key": {
-			[]ssh.Signer{host}, func(s *testServer) string {
-				return named(s, "@cert-authority ", ca) + at(s, host)
-			}, nil, "",
+		"revoked": {server: keys{host}, known: line("<addr>", host) + line("@revoked *", host), wantErr: "revoked"},
+
+		"known type is asked for": {server: keys{host, rsa, ecdsaKey(t)}, known: line("<addr>", rsa)},
+		"another type":            {server: keys{host}, known: line("<addr>", rsa), wantErr: "mismatch"},
+		"unknown marker":          {server: keys{host}, known: line("@trusted <addr>", host), wantErr: unknown},
+		"damaged line of the node": {
+			server:  keys{host},
+			known:   strings.Replace(line("<addr>", host), "AAAA", "AA=A", 1),
+			wantErr: unknown,
 		},
+
+		// Only the cases whose names begin with "certificate" must report a certified host.
+		"certificate, CA in file": {server: keys{cert}, known: line("@cert-authority <name>", ca)},
+		"certificate, CA given":   {server: keys{cert}, cas: ourCA},
+		"certificate of an IP":    {server: keys{signHostCertificate(t, host, ca, "127.0.0.1")}, cas: ourCA},
+		"certificate and key":     {server: keys{cert, rsa}, known: line("<addr>", rsa), cas: ourCA},
 		"certificate, wildcards": {
-			[]ssh.Signer{signHostCertificate(t, host, ca, "ncn-w*")}, func(*testServer) string {
-				return "@cert-authority * " + authorizedKeyLine(ca)
-			}, nil, "",
+			server: keys{signHostCertificate(t, host, ca, "ncn-w*")},
+			known:  line("@cert-authority *", ca),
 		},
+
+		"another's certificate": {
+			server:  keys{signHostCertificate(t, host, ca, "ncn-w002")},
+			cas:     ourCA,
+			wantErr: badCert,
+		},
+		"another CA": {
+			server:  keys{signHostCertificate(t, host, other, "ncn-w001")},
+			cas:     ourCA,
+			wantErr: badCert,
+		},
+		"user certificate":    {server: keys{userCert}, cas: ourCA, wantErr: badCert},
+		"expired certificate": {server: keys{expiredAt(time.Now().Add(-time.Hour))}, cas: ourCA, wantErr: "expired"},
+		"revoked CA":          {server: keys{cert}, known: line("@revoked *", ca), cas: ourCA, wantErr: "revoked"},
+		"revoked CA in file": {
+			server:  keys{cert},
+			known:   line("@cert-authority <name>", ca) + line("@revoked *", ca),
+			wantErr: "revoked",
+		},
+		"revoked certified key": {
+			server:  keys{cert},
+			known:   line("@revoked *", host),
+			cas:     ourCA,
+			wantErr: "revoked",
+		},
+		"no certificate at all": {server: keys{host}, cas: ourCA, wantErr: unknown},
+		"key of a CA as a host key": {
+			server:  keys{host},
+			known:   line("@cert-authority <name>", host),
+			wantErr: unknown,
+		},
+		"host key as a CA": {server: keys{cert}, known: line("<name>", ca), cas: otherCA, wantErr: badCert},
+		"CA of other hosts": {
+			server:  keys{cert},
+			known:   line("@cert-authority ncn-m*", ca),
+			cas:     otherCA,
+			wantErr: badCert,
+		},
+
+		"CA, but a known key": {server: keys{host}, known: line("@cert-authority <name>", ca) + line("<addr>", host)},
 		"expired, but key is known": {
-			[]ssh.Signer{signHostCertificate(t, host, ca, "ncn-w001", func(c *ssh.Certificate) { c.ValidBefore = 1 })},
-			func(s *testServer) string { return at(s, host) }, []ssh.PublicKey{ca.PublicKey()}, "",
+			server: keys{expiredAt(time.Unix(1, 0))},
+			known:  line("<addr>", host),
+			cas:    ourCA,
 		},
 	}
+
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			s := (&testServer{session: echoSession, hostKeys: tt.server}).listenOnLoopback(t)
-			file := filepath.Join(t.TempDir(), "known_hosts")
-			require.NoError(t, os.WriteFile(file, []byte(tt.known(s)), 0o600))
+			addr := knownhosts.Normalize(s.addr)
+			_, port, _ := strings.Cut(s.addr, ":")
+			hash := knownhosts.HashHostname(addr)
+			hosts := strings.NewReplacer("<addr>", addr, "<name>", "[ncn-w001]:"+port, "<hash>", hash)
+			file := writeFile(t, t.TempDir(), "known_hosts", hosts.Replace(tt.known))
 			r := sshrun.New(sshrun.Config{
 				Signers: []ssh.Signer{keyFromSeed(t, "us")}, KnownHosts: file, HostCAs: tt.cas, Timeout: hangGuard,
 			})
-			result, err := r.Run(contextWithDeadline(t), s.asNode(), newCommand("x"))
-			_, auths, texts := s.requestCounts()
-			require.Equal(t, strings.HasPrefix(name, "certificate"), result.HostCertified)
 
+			result, err := r.Run(contextWithDeadline(t), s.asNode(), newCommand("x"))
+
+			require.Equal(t, strings.HasPrefix(name, "certificate"), result.HostCertified)
+			if tt.wantErr == "" {
+				require.NoError(t, err)
+			} else {
+				require.Equal(t, lifecycle.Denied, lifecycle.KindOf(err), "%v", err)
+				require.ErrorContains(t, err, tt.wantErr)
+				require.ErrorContains(t, err, "nothing was run")
+				require.Zero(t, s.stats().auths, "the client key was offered to an untrusted host")
+				require.Empty(t, s.stats().scripts)
+			}
+
+			// AcceptUnknownHost accepts any key that is not revoked, for one command.
 			probe := newCommand("x")
 			probe.AcceptUnknownHost = true
 			probed, probeErr := r.Run(contextWithDeadline(t), s.asNode(), probe)
-			if tt.says == "revoked" {
+			if tt.wantErr == "revoked" {
 				require.ErrorIs(t, probeErr, lifecycle.Denied)
 			} else {
 				require.NoError(t, probeErr)
@@ -205,15 +180,6 @@ func TestHostKeys(t *testing.T) {
 			_, again := r.Run(contextWithDeadline(t), s.asNode(), newCommand("x"))
 			require.Equal(t, err == nil, again == nil, "AcceptUnknownHost makes no host known")
 			require.NoError(t, r.Close())
-			if tt.says == "" {
-				require.NoError(t, err)
-				return
-			}
-			require.Equal(t, lifecycle.Denied, lifecycle.KindOf(err), "%v", err)
-			require.Contains(t, err.Error(), tt.says)
-			require.Contains(t, err.Error(), "nothing was run")
-			require.Zero(t, auths, "our key was shown to a stranger")
-			require.Empty(t, texts)
 		})
 	}
 }
@@ -221,7 +187,7 @@ func TestHostKeys(t *testing.T) {
 // TestPinsAndRotation follows a node through a rebuild: its new key is accepted for one command
 // first, then kept.
 func TestPinsAndRotation(t *testing.T) {
-	s := (&testServer{session: echoSession}).listenOnLoopback(t)
+	s := startEchoServer(t)
 	r := s.newRunner(t)
 	run := func(pins ...string) error {
 		c := newCommand("x")
@@ -229,7 +195,7 @@ func TestPinsAndRotation(t *testing.T) {
 		_, err := r.Run(contextWithDeadline(t), s.asNode(), c)
 		return err
 	}
-	dials := func() int { n, _, _ := s.requestCounts(); return n }
+	dials := func() int { return s.stats().dials }
 	oldLine, newLine := authorizedKeyLine(keyFromSeed(t, "host")), authorizedKeyLine(keyFromSeed(t, "rebuilt"))
 
 	require.NoError(t, run())
@@ -258,26 +224,29 @@ func TestPinsAndRotation(t *testing.T) {
 }
 
 func TestUnknownHostGetsNoInput(t *testing.T) {
-	s := (&testServer{session: echoSession}).listenOnLoopback(t)
+	s := startEchoServer(t)
 	r := s.newRunner(t)
+
 	for _, c := range []lifecycle.Command{{Args: []string{"secret"}}, {Stdin: strings.NewReader("secret")}} {
 		c.Name, c.Script, c.AcceptUnknownHost = "x", "x", true
 		_, err := r.Run(contextWithDeadline(t), s.asNode(), c)
 		require.ErrorIs(t, err, lifecycle.Invalid)
 	}
-	dials, _, _ := s.requestCounts()
-	require.Zero(t, dials)
+
+	require.Zero(t, s.stats().dials)
 }
 
 // When two nodes have the same address, trust in one does not extend to the other.
 func TestTwoNamesOfOneAddress(t *testing.T) {
-	s := (&testServer{session: echoSession}).listenOnLoopback(t)
+	s := startEchoServer(t)
 	r := s.newRunner(t)
 	_, err := r.Run(contextWithDeadline(t), s.asNode(), newCommand("x"))
 	require.NoError(t, err)
+
 	impostor := lifecycle.Node{Name: "ncn-w002", Addr: s.addr}
 	c := newCommand("x")
 	c.HostKeys = []string{authorizedKeyLine(keyFromSeed(t, "w002"))}
 	_, err = r.Run(contextWithDeadline(t), impostor, c)
+
 	require.ErrorIs(t, err, lifecycle.Denied)
 }

@@ -21,8 +21,9 @@ import (
 )
 
 func TestReplaceHost(t *testing.T) {
-	a, b := strings.TrimSpace(authorizedKeyLine(keyFromSeed(t, "a"))),
-		strings.TrimSpace(authorizedKeyLine(keyFromSeed(t, "b")))
+	newKeys := []ssh.PublicKey{keyFromSeed(t, "b").PublicKey()}
+	a := strings.TrimSpace(authorizedKeyLine(keyFromSeed(t, "a"))) // the old key
+	b := strings.TrimSpace(authorizedKeyLine(keyFromSeed(t, "b")))
 	names := []string{"ncn-w001", "10.1.1.4"}
 	kept := "ncn-w001,10.1.1.4 " + b + "\n"
 	tests := map[string]struct{ before, after string }{
@@ -49,18 +50,21 @@ func TestReplaceHost(t *testing.T) {
 		"tabs":             {"\tncn-w001\t" + a + "\n", kept},
 		"malformed":        {"ncn-w002\nnonsense here\n", "ncn-w002\nnonsense here\n" + kept},
 	}
+
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			got := sshrun.ReplaceHost([]byte(tt.before), names, []ssh.PublicKey{keyFromSeed(t, "b").PublicKey()})
+			got := sshrun.ReplaceHost([]byte(tt.before), names, newKeys)
+
 			require.Empty(t, cmp.Diff(tt.after, string(got)))
 		})
 	}
+
 	t.Run("hashed", func(t *testing.T) {
-		other := knownhosts.HashHostname("ncn-w002") + " " + a + "\n"
-		before := knownhosts.HashHostname("ncn-w001") + " " + a + "\n" + other + knownhosts.HashHostname(
-			"10.1.1.4") + " " + a + "\n"
-		require.Equal(t, other+kept,
-			string(sshrun.ReplaceHost([]byte(before), names, []ssh.PublicKey{keyFromSeed(t, "b").PublicKey()})))
+		hashed := func(host string) string { return knownhosts.HashHostname(host) + " " + a + "\n" }
+		other := hashed("ncn-w002")
+		before := hashed("ncn-w001") + other + hashed("10.1.1.4")
+
+		require.Equal(t, other+kept, string(sshrun.ReplaceHost([]byte(before), names, newKeys)))
 	})
 }
 
@@ -68,38 +72,43 @@ func TestReplaceHost(t *testing.T) {
 // the node's names, and that other hosts are unchanged.
 func FuzzReplaceHost(f *testing.F) {
 	a := strings.TrimSpace(authorizedKeyLine(keyFromSeed(f, "a")))
-	for _, seed := range []string{
+	seeds := []string{
 		"", "ncn-w001 " + a, "ncn-w* " + a + "\n# c", "@cert-authority *.nmn " + a, "@revoked * " + a, "|1|x|y " + a,
 		knownhosts.HashHostname("ncn-w001") + " " + a, "[ncn-w001]:22,!x,* " + a + " c\r\n", "ncn-w001,, " + a,
 		"!ncn-w001 " + a, "10.1.1.4:22 " + a, "::1 " + a,
-	} {
+	}
+
+	for _, seed := range seeds {
 		f.Add(seed)
 	}
 	anywhere := &net.TCPAddr{IP: net.IPv4zero}
 	kept, old := keyFromSeed(f, "b").PublicKey(), keyFromSeed(f, "a").PublicKey()
+
 	f.Fuzz(func(t *testing.T, before string) {
-		after := sshrun.ReplaceHost([]byte(before), []string{"ncn-w001", "10.1.1.4"}, []ssh.PublicKey{kept})
-		require.Equal(t, string(after),
-			string(sshrun.ReplaceHost(after, []string{"ncn-w001", "10.1.1.4"}, []ssh.PublicKey{kept})), "twice is once")
+		names, keys := []string{"ncn-w001", "10.1.1.4"}, []ssh.PublicKey{kept}
+		after := sshrun.ReplaceHost([]byte(before), names, keys)
+		require.Equal(t, string(after), string(sshrun.ReplaceHost(after, names, keys)), "it must be idempotent")
+
 		if strings.Contains(before, "@") || strings.Contains(before, base64Of(kept)) {
 			return
 		}
 		dir := t.TempDir()
 		require.NoError(t, os.WriteFile(dir+"/before", []byte(before), 0o600))
 		require.NoError(t, os.WriteFile(dir+"/after", after, 0o600))
-		was, err := knownhosts.New(dir + "/before")
+		checkBefore, err := knownhosts.New(dir + "/before")
 		if err != nil {
 			return
 		}
-		is, err := knownhosts.New(dir + "/after")
+		checkAfter, err := knownhosts.New(dir + "/after")
 		require.NoError(t, err)
+
 		for _, name := range []string{"ncn-w001:22", "10.1.1.4:22"} {
-			require.NoError(t, is(name, anywhere, kept))
-			require.Error(t, is(name, anywhere, old))
+			require.NoError(t, checkAfter(name, anywhere, kept))
+			require.Error(t, checkAfter(name, anywhere, old))
 		}
 		for _, name := range []string{"ncn-w002:22", "ncn-w001:2222", "w1.nmn:22"} {
-			require.Equal(t, was(name, anywhere, old) == nil, is(name, anywhere, old) == nil, name)
-			require.Error(t, is(name, anywhere, kept))
+			require.Equal(t, checkBefore(name, anywhere, old) == nil, checkAfter(name, anywhere, old) == nil, name)
+			require.Error(t, checkAfter(name, anywhere, kept))
 		}
 	})
 }
@@ -121,7 +130,9 @@ func TestKeepHostKeys(t *testing.T) {
 	require.NoError(t, os.WriteFile(file, []byte("[10.1.1.4]:2222 "+a+"ncn-w002 "+a), 0o640))
 	require.NoError(t, os.Symlink(file, dir+"/link"))
 	r := newKnownHostsRunner(t, dir+"/link")
+
 	require.NoError(t, r.SetHostKeys(t.Context(), node, []string{b, a}))
+
 	text, err := os.ReadFile(file)
 	require.NoError(t, err)
 	require.Equal(t, "ncn-w002 "+a+"[ncn-w001]:2222,[10.1.1.4]:2222 "+b+"[ncn-w001]:2222,[10.1.1.4]:2222 "+a,
@@ -147,27 +158,33 @@ func TestKeepHostKeysRefuses(t *testing.T) {
 		keys   []string
 		kind   lifecycle.Kind
 	}{
-		"no key":       {"", node, nil, lifecycle.Invalid},
-		"nonsense":     {"", node, []string{"ssh-ed25519 nonsense"}, lifecycle.Invalid},
-		"two in one":   {"", node, []string{a + b}, lifecycle.Invalid},
-		"options":      {"", node, []string{"no-pty " + a}, lifecycle.Invalid},
-		"hostile name": {"", lifecycle.Node{Name: "x\n* " + a}, []string{a}, lifecycle.Invalid},
+		"no key":       {node: node, kind: lifecycle.Invalid},
+		"nonsense":     {node: node, keys: []string{"ssh-ed25519 nonsense"}, kind: lifecycle.Invalid},
+		"two in one":   {node: node, keys: []string{a + b}, kind: lifecycle.Invalid},
+		"options":      {node: node, keys: []string{"no-pty " + a}, kind: lifecycle.Invalid},
+		"hostile name": {node: lifecycle.Node{Name: "x\n* " + a}, keys: []string{a}, kind: lifecycle.Invalid},
 		"hostile zone": {
-			"", lifecycle.Node{Name: "x", Addr: "[fe80::1%e\n* " + a + "]:22"}, []string{a}, lifecycle.Invalid,
+			node: lifecycle.Node{Name: "x", Addr: "[fe80::1%e\n* " + a + "]:22"},
+			keys: []string{a},
+			kind: lifecycle.Invalid,
 		},
-		"revoked": {"@revoked * " + a, node, []string{b, a}, lifecycle.Denied},
+		"revoked": {before: "@revoked * " + a, node: node, keys: []string{b, a}, kind: lifecycle.Denied},
 	}
+
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			file := filepath.Join(t.TempDir(), "known_hosts")
 			require.NoError(t, os.WriteFile(file, []byte(tt.before), 0o600))
+
 			err := newKnownHostsRunner(t, file).SetHostKeys(t.Context(), tt.node, tt.keys)
+
 			require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
 			text, err := os.ReadFile(file)
 			require.NoError(t, err)
 			require.Equal(t, tt.before, string(text))
 		})
 	}
+
 	require.ErrorIs(t, newKnownHostsRunner(t, "").SetHostKeys(t.Context(), node, []string{a}), lifecycle.Invalid)
 }
 
@@ -175,6 +192,7 @@ func TestKeepHostKeysRefuses(t *testing.T) {
 func TestKeepHostKeysIsSerialized(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "known_hosts")
 	runners := []*sshrun.Runner{newKnownHostsRunner(t, file), newKnownHostsRunner(t, file)}
+
 	var wg sync.WaitGroup
 	for i := range 20 {
 		wg.Go(func() {
@@ -184,6 +202,7 @@ func TestKeepHostKeysIsSerialized(t *testing.T) {
 		})
 	}
 	wg.Wait()
+
 	text, err := os.ReadFile(file)
 	require.NoError(t, err)
 	require.Equal(t, 20, strings.Count(string(text), "\n"))
@@ -198,11 +217,13 @@ func TestALockHeldElsewhereEndsWithTheContext(t *testing.T) {
 		locked, err := sshrun.TryLock(lock)
 		require.NoError(t, err)
 		require.True(t, locked)
+
 		begin := time.Now()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		err = newKnownHostsRunner(t, file).SetHostKeys(ctx, lifecycle.Node{Name: "ncn-w001"},
 			[]string{authorizedKeyLine(keyFromSeed(t, "a"))})
+
 		require.Equal(t, lifecycle.Timeout, lifecycle.KindOf(err))
 		require.Equal(t, time.Second, time.Since(begin))
 		require.NoFileExists(t, file)

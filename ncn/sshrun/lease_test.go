@@ -14,9 +14,9 @@ import (
 
 func TestPausedControllerSendsNoFencedCommand(t *testing.T) {
 	var commands atomic.Int32
-	s := (&testServer{session: func(_ ssh.Channel, _ string, r *sessionControl) {
+	s := (&testServer{session: func(_ ssh.Channel, _ string, ctl *sessionControl) {
 		commands.Add(1)
-		r.sendExitStatus(0)
+		ctl.sendExitStatus(0)
 	}}).listenOnLoopback(t)
 	r := s.newRunner(t)
 	reboot := newCommand("reboot")

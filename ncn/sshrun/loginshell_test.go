@@ -99,7 +99,7 @@ func TestScriptAndInputArriveUnchangedUnderAnyLoginShell(t *testing.T) {
 }
 
 func TestLoginAddsNothingToTheResult(t *testing.T) {
-	for name, profile := range map[string]string{
+	tests := map[string]string{
 		"greeting":               "echo Welcome; echo absent etc/passwd >&2; LOGIN",
 		"no final newline":       "printf '['; printf '[' >&2; LOGIN",
 		"long greeting":          "head -c 1000000 /dev/zero; LOGIN",
@@ -107,7 +107,9 @@ func TestLoginAddsNothingToTheResult(t *testing.T) {
 		"exit trap":              "trap 'echo Bye; echo Bye >&2' EXIT; LOGIN",
 		"logout hides a failure": "LOGIN; exit 0",
 		"logout fails":           "LOGIN; exit 9",
-	} {
+	}
+
+	for name, profile := range tests {
 		t.Run(name, func(t *testing.T) {
 			s := serveProfile(t, profile)
 			r := s.newRunner(t)
@@ -128,11 +130,14 @@ func TestLoginAddsNothingToTheResult(t *testing.T) {
 }
 
 func TestLoginThatDoesNotStartTheScriptIsRefused(t *testing.T) {
-	for name, tt := range map[string]struct {
+	tests := map[string]struct {
 		profile, cause string
 		sudo           bool
 	}{
-		"nologin":                 {profile: "echo This account is currently not available.; exit 1", cause: "not available"},
+		"nologin": {
+			profile: "echo This account is currently not available.; exit 1",
+			cause:   "not available",
+		},
 		"forced command succeeds": {profile: `echo 'Please login as the user "debian"'`, cause: "login as the user"},
 		"profile exits":           {profile: "exit 0; LOGIN", cause: "startup files"},
 		"profile reads a line":    {profile: "read -r answer; LOGIN", cause: "read the standard input"},
@@ -142,7 +147,9 @@ func TestLoginThatDoesNotStartTheScriptIsRefused(t *testing.T) {
 			profile: `sudo() { echo sudo: a password is required >&2; exit 1; }; eval "$1"`, sudo: true,
 			cause: "a password is required",
 		},
-	} {
+	}
+
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			s := serveProfile(t, tt.profile)
 			r := s.newRunner(t, func(c *sshrun.Config) { c.Sudo = tt.sudo })
@@ -162,12 +169,14 @@ func TestLoginThatDoesNotStartTheScriptIsRefused(t *testing.T) {
 }
 
 func TestScriptWhoseOutputIsIncompleteHasAnUnknownOutcome(t *testing.T) {
-	for name, tt := range map[string]struct{ profile, script string }{
+	tests := map[string]struct{ profile, script string }{
 		"stdout is redirected":       {"exec >/dev/null; LOGIN", "echo data"},
 		"stderr is merged":           {"exec 2>&1; LOGIN", "echo warning >&2"},
 		"output is cut":              {"LOGIN | head -c 100", "head -c 200 /dev/zero"},
 		"only the wrapper is killed": {"LOGIN", "kill -KILL $PPID"},
-	} {
+	}
+
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			s := serveProfile(t, tt.profile)
 

@@ -2,14 +2,11 @@ package sshrun_test
 
 import (
 	"bytes"
-	"crypto/ed25519"
 	"io"
 	"net"
 	"sync"
 	"time"
 )
-
-func ed25519Key(seed []byte) ed25519.PrivateKey { return ed25519.NewKeyFromSeed(seed) }
 
 // memPipe returns the two ends of an in-memory connection. As with TCP, writes do not block.
 func memPipe() (net.Conn, net.Conn) {

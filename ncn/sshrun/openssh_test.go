@@ -3,7 +3,6 @@ package sshrun_test
 import (
 	"cmp"
 	"crypto/rand"
-	"crypto/sha256"
 	"encoding/pem"
 	"io"
 	"net"
@@ -54,11 +53,11 @@ func runOnce(t *testing.T, cfg sshrun.Config, node lifecycle.Node) error {
 func TestFilesThatOpenSSHTakes(t *testing.T) {
 	host := authorizedKeyLine(keyFromSeed(t, "host"))
 	cert := userCertificate(t, "us")
-	for name, tt := range map[string]struct {
+	tests := map[string]struct {
 		known       string // PORT is the server's. Default: a line for the server
 		before      string // lines before known
 		certificate string // beside the key
-		admits      ssh.PublicKey
+		authorized  ssh.PublicKey
 		passphrase  string
 	}{
 		"control":                     {},
@@ -73,14 +72,16 @@ func TestFilesThatOpenSSHTakes(t *testing.T) {
 		"upper case":                  {known: "[NCN-W001]:PORT " + host},
 		"no port":                     {known: "127.0.0.1 " + host},
 		"any port":                    {known: "[127.0.0.*]:* " + host},
-		"certificate beside the key":  {certificate: string(ssh.MarshalAuthorizedKey(cert)), admits: cert},
+		"certificate beside the key":  {certificate: string(ssh.MarshalAuthorizedKey(cert)), authorized: cert},
 		"certificate that is refused": {certificate: string(ssh.MarshalAuthorizedKey(cert))},
 		"certificate of an older key": {certificate: string(ssh.MarshalAuthorizedKey(userCertificate(t, "old")))},
 		"damaged certificate":         {certificate: "garbage"},
 		"needless passphrase":         {passphrase: "example"},
-	} {
+	}
+
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			s := (&testServer{session: echoSession, us: tt.admits}).listenOnLoopback(t)
+			s := (&testServer{session: echoSession, clientKey: tt.authorized}).listenOnLoopback(t)
 			_, port, _ := strings.Cut(s.addr, ":")
 			known := strings.Replace(cmp.Or(tt.known, "[127.0.0.1]:PORT "+host), "]:PORT", "]:"+port, 1)
 			dir := t.TempDir()
@@ -92,19 +93,22 @@ func TestFilesThatOpenSSHTakes(t *testing.T) {
 			if tt.certificate != "" {
 				writeFile(t, dir, "id-cert.pub", tt.certificate)
 			}
+
 			require.NoError(t, runOnce(t, cfg, s.asNode()))
 		})
 	}
 }
 
-// Root's file at a CSM site may hold output of pdsh (docs-csm, ncn-common.sh). New keys are kept
-// too.
+// At a CSM site, root's known_hosts may contain output of pdsh (docs-csm, ncn-common.sh). Storing a
+// new key preserves such lines.
 func TestKnownHostsWithAStrayLine(t *testing.T) {
 	const stray = "pdsh@ncn-m001: ncn-w009: ssh exited with exit code 255\n"
-	s := (&testServer{session: echoSession}).listenOnLoopback(t)
+	s := startEchoServer(t)
 	file := writeFile(t, t.TempDir(), "known_hosts", stray)
 	r := s.newRunner(t, func(c *sshrun.Config) { c.KnownHosts = file })
+
 	_, err := r.Run(contextWithDeadline(t), s.asNode(), newCommand("x"))
+
 	require.NoError(t, err)
 	text, err := os.ReadFile(file)
 	require.NoError(t, err)
@@ -116,13 +120,14 @@ func serveAgent(t *testing.T, seeds ...string) string {
 	t.Helper()
 	keys := agent.NewKeyring()
 	for _, seed := range seeds {
-		sum := sha256.Sum256([]byte(seed))
-		require.NoError(t, keys.Add(agent.AddedKey{PrivateKey: ed25519Key(sum[:])}))
+		require.NoError(t, keys.Add(agent.AddedKey{PrivateKey: privateKeyFromSeed(seed)}))
 	}
+
 	dir, err := os.MkdirTemp("", "agent") // the path of a socket has about 100 bytes
 	require.NoError(t, err)
 	l, err := net.Listen("unix", filepath.Join(dir, "s"))
 	require.NoError(t, err)
+
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		for c, err := l.Accept(); err == nil; c, err = l.Accept() {
@@ -135,17 +140,17 @@ func serveAgent(t *testing.T, seeds ...string) string {
 
 func TestAgent(t *testing.T) {
 	dir := t.TempDir()
-	sum := sha256.Sum256([]byte("us"))
-	block, err := ssh.MarshalPrivateKeyWithPassphrase(ed25519Key(sum[:]), "", []byte("example"))
+	block, err := ssh.MarshalPrivateKeyWithPassphrase(privateKeyFromSeed("us"), "", []byte("example"))
 	require.NoError(t, err)
 	encrypted := writeFile(t, dir, "encrypted", string(pem.EncodeToMemory(block)))
 	cert := userCertificate(t, "us")
 	certFile := writeFile(t, dir, "cert", string(ssh.MarshalAuthorizedKey(cert)))
 	many := serveAgent(t, "1", "2", "3", "4", "5", "6", "7", "us") // more than MaxAuthTries
-	for name, tt := range map[string]struct {
-		cfg    sshrun.Config
-		admits ssh.PublicKey
-		kind   lifecycle.Kind
+
+	tests := map[string]struct {
+		cfg        sshrun.Config
+		authorized ssh.PublicKey
+		kind       lifecycle.Kind
 	}{
 		"agent alone":            {cfg: sshrun.Config{AgentSocket: serveAgent(t, "other", "us")}},
 		"encrypted file selects": {cfg: sshrun.Config{AgentSocket: many, KeyFile: encrypted}},
@@ -154,7 +159,7 @@ func TestAgent(t *testing.T) {
 				AgentSocket: many, KeyFile: writeFile(t, dir, "id.pub", authorizedKeyLine(keyFromSeed(t, "us"))),
 			},
 		},
-		"certificate": {cfg: sshrun.Config{AgentSocket: many, CertificateFile: certFile}, admits: cert},
+		"certificate": {cfg: sshrun.Config{AgentSocket: many, CertificateFile: certFile}, authorized: cert},
 		"dead agent, good file": {
 			cfg: sshrun.Config{AgentSocket: dir + "/gone", KeyFile: writeFile(t, dir, "plain", privateKeyPEM(t, "us"))},
 		},
@@ -165,11 +170,15 @@ func TestAgent(t *testing.T) {
 		"certificate of no key": {
 			cfg: sshrun.Config{AgentSocket: serveAgent(t, "other"), CertificateFile: certFile}, kind: lifecycle.Invalid,
 		},
-	} {
+	}
+
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			s := (&testServer{session: echoSession, us: tt.admits}).listenOnLoopback(t)
+			s := (&testServer{session: echoSession, clientKey: tt.authorized}).listenOnLoopback(t)
 			tt.cfg.KnownHosts = knownHostsOf(t, s)
+
 			err := runOnce(t, tt.cfg, s.asNode())
+
 			require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
 		})
 	}
@@ -187,21 +196,21 @@ func knownHostsOf(t *testing.T, servers ...*testServer) string {
 func TestProxyJump(t *testing.T) {
 	first := (&testServer{forwards: true, hostKeys: []ssh.Signer{keyFromSeed(t, "first")}}).listenOnLoopback(t)
 	second := (&testServer{forwards: true, hostKeys: []ssh.Signer{keyFromSeed(t, "second")}}).listenOnLoopback(t)
-	a, b := (&testServer{session: echoSession}).listenOnLoopback(t),
-		(&testServer{session: echoSession}).listenOnLoopback(t)
+	a := startEchoServer(t)
+	b := startEchoServer(t)
 	r := sshrun.New(sshrun.Config{
 		Signers: []ssh.Signer{keyFromSeed(t, "us")}, KnownHosts: knownHostsOf(t, first, second, a, b),
 		ProxyJump: "ops@" + first.addr + "," + second.addr, Timeout: hangGuard,
 	})
 	defer r.Close()
+
 	for _, s := range []*testServer{a, b} {
 		result, err := r.Run(contextWithDeadline(t), s.asNode(), newCommand("x", "data"))
 		require.NoError(t, err)
 		require.Equal(t, "data\n", string(result.Stdout))
 	}
 	for s, user := range map[*testServer]string{first: "ops", second: "root", a: "root"} {
-		dials, _, _ := s.requestCounts()
-		require.Equal(t, 1, dials)
+		require.Equal(t, 1, s.stats().dials)
 		require.Equal(t, user, s.user)
 	}
 
@@ -214,15 +223,15 @@ func TestProxyJump(t *testing.T) {
 }
 
 func TestJumpHostBootIDs(t *testing.T) {
-	tell := func(ch ssh.Channel, script string, r *sessionControl) {
+	printBootID := func(ch ssh.Channel, script string, ctl *sessionControl) {
 		if !strings.Contains(script, "sudo") {
 			_, _ = io.WriteString(ch, "boot of first\n")
 		}
-		r.sendExitStatus(0)
+		ctl.sendExitStatus(0)
 	}
-	refuse := func(_ ssh.Channel, _ string, r *sessionControl) { r.sendExitStatus(1) }
+	refuse := func(_ ssh.Channel, _ string, ctl *sessionControl) { ctl.sendExitStatus(1) }
 	first := (&testServer{
-		forwards: true, session: tell, hostKeys: []ssh.Signer{keyFromSeed(t, "first")},
+		forwards: true, session: printBootID, hostKeys: []ssh.Signer{keyFromSeed(t, "first")},
 	}).listenOnLoopback(t)
 	second := (&testServer{
 		forwards: true, session: refuse, hostKeys: []ssh.Signer{keyFromSeed(t, "second")},
@@ -232,34 +241,39 @@ func TestJumpHostBootIDs(t *testing.T) {
 		ProxyJump: first.addr + "," + second.addr, Timeout: hangGuard,
 	})
 	defer r.Close()
+
 	require.Equal(t, []string{"boot of first"}, r.JumpHostBootIDs(contextWithDeadline(t)))
 }
 
 func TestProxyJumpRefuses(t *testing.T) {
-	node := (&testServer{session: echoSession}).listenOnLoopback(t)
+	node := startEchoServer(t)
 	open := (&testServer{forwards: true, hostKeys: []ssh.Signer{keyFromSeed(t, "jump")}}).listenOnLoopback(t)
 	closed := (&testServer{}).listenOnLoopback(t)
-	locked := (&testServer{forwards: true, us: keyFromSeed(t, "other").PublicKey()}).listenOnLoopback(t)
-	for name, tt := range map[string]struct {
+	locked := (&testServer{forwards: true, clientKey: keyFromSeed(t, "other").PublicKey()}).listenOnLoopback(t)
+
+	tests := map[string]struct {
 		jump  string
 		known []*testServer
 		kind  lifecycle.Kind
 	}{
-		"unknown jump host": {open.addr, []*testServer{node}, lifecycle.Invalid},
-		"unknown node":      {open.addr, []*testServer{open}, lifecycle.Denied},
-		"no forwarding":     {closed.addr, []*testServer{closed, node}, lifecycle.Invalid},
-		"no login":          {locked.addr, []*testServer{locked, node}, lifecycle.Invalid},
-		"jump host is down": {"127.0.0.1:1", []*testServer{node}, lifecycle.Unavailable},
-	} {
+		"unknown jump host": {jump: open.addr, known: []*testServer{node}, kind: lifecycle.Invalid},
+		"unknown node":      {jump: open.addr, known: []*testServer{open}, kind: lifecycle.Denied},
+		"no forwarding":     {jump: closed.addr, known: []*testServer{closed, node}, kind: lifecycle.Invalid},
+		"no login":          {jump: locked.addr, known: []*testServer{locked, node}, kind: lifecycle.Invalid},
+		"jump host is down": {jump: "127.0.0.1:1", known: []*testServer{node}, kind: lifecycle.Unavailable},
+	}
+
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			cfg := sshrun.Config{
 				Signers: []ssh.Signer{keyFromSeed(t, "us")}, KnownHosts: knownHostsOf(t, tt.known...),
 				ProxyJump: tt.jump,
 			}
+
 			err := runOnce(t, cfg, node.asNode())
+
 			require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
-			_, auths, _ := node.requestCounts()
-			require.Zero(t, auths)
+			require.Zero(t, node.stats().auths)
 		})
 	}
 }

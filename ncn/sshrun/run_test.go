@@ -36,6 +36,7 @@ func (s *testServer) newRunner(t *testing.T, change ...func(*sshrun.Config)) *ss
 	for _, f := range change {
 		f(&cfg)
 	}
+
 	r := sshrun.New(cfg)
 	t.Cleanup(func() { require.NoError(t, r.Close()) })
 	require.NoError(t, r.SetHostKeys(t.Context(), s.asNode(), []string{authorizedKeyLine(s.hostKeys[0])}))
@@ -43,12 +44,12 @@ func (s *testServer) newRunner(t *testing.T, change ...func(*sshrun.Config)) *ss
 }
 
 func TestRun(t *testing.T) {
-	s := (&testServer{session: func(ch ssh.Channel, script string, r *sessionControl) {
+	s := (&testServer{session: func(ch ssh.Channel, script string, ctl *sessionControl) {
 		_, _ = io.Copy(ch, ch)
 		_, _ = io.WriteString(ch.Stderr(), "on stderr")
 		switch script {
 		case "three":
-			r.sendExitStatus(3)
+			ctl.sendExitStatus(3)
 		case "signal":
 			_, _ = ch.SendRequest("exit-signal", false, ssh.Marshal(struct {
 				Signal string
@@ -58,7 +59,7 @@ func TestRun(t *testing.T) {
 			}{"KILL", false, "", ""}))
 		case "none":
 		default:
-			r.sendExitStatus(0)
+			ctl.sendExitStatus(0)
 		}
 	}}).listenOnLoopback(t)
 	r := s.newRunner(t)
@@ -66,61 +67,72 @@ func TestRun(t *testing.T) {
 	t.Run("input is the arguments, then Stdin", func(t *testing.T) {
 		c := newCommand("ok", "; rm -rf /", `$(x) "q" 'p'`, "", "ünïcode 日本")
 		c.Stdin = strings.NewReader("the rest")
+
 		res, err := r.Run(contextWithDeadline(t), s.asNode(), c)
+
 		require.NoError(t, err)
 		require.Equal(t, "; rm -rf /\n$(x) \"q\" 'p'\n\nünïcode 日本\nthe rest", string(res.Stdout))
 		require.Equal(t, "on stderr", string(res.Stderr))
 	})
+
 	t.Run("Stdout", func(t *testing.T) {
 		var out bytes.Buffer
 		c := newCommand("ok", "x")
 		c.Stdout = &out
+
 		res, err := r.Run(contextWithDeadline(t), s.asNode(), c)
+
 		require.NoError(t, err)
 		require.Empty(t, res.Stdout)
 		require.Equal(t, "x\n", out.String())
 	})
+
 	t.Run("status", func(t *testing.T) {
 		res, err := r.Run(contextWithDeadline(t), s.asNode(), newCommand("three", "x"))
+
 		require.Equal(t, lifecycle.Internal, lifecycle.KindOf(err))
 		var exit *lifecycle.ExitError
 		require.ErrorAs(t, err, &exit)
 		require.Equal(t, lifecycle.ExitError{Command: "test", Status: 3, Stderr: "on stderr"}, *exit)
 		require.Equal(t, "x\n", string(res.Stdout))
 	})
+
 	t.Run("the login is killed", func(t *testing.T) {
 		_, err := r.Run(contextWithDeadline(t), s.asNode(), newCommand("signal"))
 		require.ErrorIs(t, err, lifecycle.Unknown, "the script may outlive it")
 	})
+
 	t.Run("no status", func(t *testing.T) {
 		_, err := r.Run(contextWithDeadline(t), s.asNode(), newCommand("none"))
 		require.ErrorIs(t, err, lifecycle.Unknown)
 		var missing *ssh.ExitMissingError
 		require.ErrorAs(t, err, &missing)
 	})
+
 	t.Run("refused", func(t *testing.T) {
 		_, err := r.Run(contextWithDeadline(t), s.asNode(), newCommand("refuse me"))
 		require.ErrorIs(t, err, lifecycle.Unavailable)
 	})
-	dials, _, _ := s.requestCounts()
-	require.Equal(t, 1, dials, "one connection serves all")
+
+	require.Equal(t, 1, s.stats().dials, "one connection serves all")
 }
 
 func TestInvalid(t *testing.T) {
-	us := keyFromSeed(t, "us")
+	clientKey := keyFromSeed(t, "us")
 	known := filepath.Join(t.TempDir(), "known_hosts")
 	bad := filepath.Join(t.TempDir(), "bad")
 	require.NoError(t, os.WriteFile(bad, []byte("garbage\n"), 0o600))
-	good := sshrun.Config{Signers: []ssh.Signer{us}, KnownHosts: known}
+	good := sshrun.Config{Signers: []ssh.Signer{clientKey}, KnownHosts: known}
 	with := func(f func(*sshrun.Config)) sshrun.Config { c := good; f(&c); return c }
 	node := lifecycle.Node{Name: "ncn-w001", Addr: "127.0.0.1:1"}
+
 	tests := map[string]struct {
 		cfg  sshrun.Config
 		node lifecycle.Node
 		cmd  lifecycle.Command
 	}{
 		"no key":            {sshrun.Config{KnownHosts: known}, node, newCommand("x")},
-		"no trust":          {sshrun.Config{Signers: []ssh.Signer{us}}, node, newCommand("x")},
+		"no trust":          {sshrun.Config{Signers: []ssh.Signer{clientKey}}, node, newCommand("x")},
 		"missing key file":  {with(func(c *sshrun.Config) { c.KeyFile = known + ".none" }), node, newCommand("x")},
 		"bad key file":      {with(func(c *sshrun.Config) { c.KeyFile = bad }), node, newCommand("x")},
 		"bad known hosts":   {with(func(c *sshrun.Config) { c.KnownHosts = t.TempDir() }), node, newCommand("x")},
@@ -142,19 +154,22 @@ func TestInvalid(t *testing.T) {
 		"bad pin":           {good, node, lifecycle.Command{Name: "x", Script: "x", HostKeys: []string{"nonsense"}}},
 		"two pins in one": {
 			good, node, lifecycle.Command{
-				Name: "x", Script: "x", HostKeys: []string{authorizedKeyLine(us) + authorizedKeyLine(us)},
+				Name: "x", Script: "x", HostKeys: []string{authorizedKeyLine(clientKey) + authorizedKeyLine(clientKey)},
 			},
 		},
 	}
+
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			tt.cfg.Dial = func(context.Context, string, string) (net.Conn, error) {
-				return nil, errors.New("it must not come to dialling")
+				return nil, errors.New("unexpected dial")
 			}
 			tt.cfg.Timeout = hangGuard
 			r := sshrun.New(tt.cfg)
+
 			_, err := r.Run(contextWithDeadline(t), tt.node, tt.cmd)
 			require.ErrorIs(t, err, lifecycle.Invalid)
+
 			require.NoError(t, r.Close())
 			_, err = r.Run(contextWithDeadline(t), node, newCommand("x"))
 			require.ErrorIs(t, err, lifecycle.Invalid, "after Close")
@@ -166,15 +181,11 @@ func TestInvalid(t *testing.T) {
 // Credentials.
 func TestKeysFromFileAndCredentials(t *testing.T) {
 	const passphrase = "canary-passphrase"
-	sum := sha256.Sum256([]byte("us"))
-	private := ed25519Key(sum[:])
-	plain, err := ssh.MarshalPrivateKey(private, "")
-	require.NoError(t, err)
-	encrypted, err := ssh.MarshalPrivateKeyWithPassphrase(private, "", []byte(passphrase))
+	encrypted, err := ssh.MarshalPrivateKeyWithPassphrase(privateKeyFromSeed("us"), "", []byte(passphrase))
 	require.NoError(t, err)
 	file := filepath.Join(t.TempDir(), "id")
 	require.NoError(t, os.WriteFile(file, pem.EncodeToMemory(encrypted), 0o600))
-	s := (&testServer{session: echoSession}).listenOnLoopback(t)
+	s := startEchoServer(t)
 
 	r := s.newRunner(t, func(c *sshrun.Config) {
 		c.Signers, c.KeyFile, c.Passphrase = nil, file, lifecycle.NewSecret(passphrase)
@@ -194,7 +205,8 @@ func TestKeysFromFileAndCredentials(t *testing.T) {
 	_, err = r.Run(contextWithDeadline(t), s.asNode(), newCommand("x"))
 	require.ErrorIs(t, err, lifecycle.Invalid)
 	require.NotContains(t, err.Error(), "canary")
-	store.pem = string(pem.EncodeToMemory(plain))
+
+	store.pem = privateKeyPEM(t, "us")
 	_, err = r.Run(contextWithDeadline(t), s.asNode(), newCommand("x"))
 	require.NoError(t, err)
 	require.Equal(t, "ssh", store.asked)
@@ -226,7 +238,9 @@ func TestASlowKeyLeavesTimeToConnect(t *testing.T) {
 			},
 		})
 		defer r.Close()
+
 		_, err := r.Run(t.Context(), lifecycle.Node{Name: "ncn-w001"}, newCommand("x"))
+
 		require.ErrorContains(t, err, "no network")
 		require.Equal(t, 10*time.Second, left)
 	})
@@ -234,24 +248,29 @@ func TestASlowKeyLeavesTimeToConnect(t *testing.T) {
 
 // When a cached key is refused after a rotation, the Runner looks the key up again.
 func TestRefusedKeyIsInvalidated(t *testing.T) {
-	s := (&testServer{session: echoSession}).listenOnLoopback(t)
-	for _, tt := range []struct {
-		name      string
-		old, now  string // seeds of keys
-		kind      lifecycle.Kind
-		forgotten int
+	s := startEchoServer(t)
+	tests := []struct {
+		name          string
+		old, now      string // seeds of keys
+		kind          lifecycle.Kind
+		invalidations int
 	}{
-		{"rotated", "another", "us", "", 1}, {"wrong", "another", "another", lifecycle.Unauthenticated, 1},
-		{"right", "us", "another", "", 0},
-	} {
+		{name: "rotated", old: "another", now: "us", invalidations: 1},
+		{name: "wrong", old: "another", now: "another", kind: lifecycle.Unauthenticated, invalidations: 1},
+		{name: "right", old: "us", now: "another", invalidations: 0},
+	}
+
+	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			store := &cachingCredentials{
 				stubCredentials: stubCredentials{pem: privateKeyPEM(t, tt.old)}, now: privateKeyPEM(t, tt.now),
 			}
 			r := s.newRunner(t, func(c *sshrun.Config) { c.Signers, c.Credentials = nil, store })
+
 			_, err := r.Run(contextWithDeadline(t), s.asNode(), newCommand("x"))
+
 			require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
-			require.Equal(t, tt.forgotten, store.forgotten)
+			require.Equal(t, tt.invalidations, store.invalidations)
 		})
 	}
 }
@@ -259,23 +278,24 @@ func TestRefusedKeyIsInvalidated(t *testing.T) {
 // cachingCredentials caches a key until it is invalidated.
 type cachingCredentials struct {
 	stubCredentials
-	now       string
-	forgotten int
+	now           string
+	invalidations int
 }
 
-func (c *cachingCredentials) Invalidate(string) { c.pem, c.forgotten = c.now, c.forgotten+1 }
+func (c *cachingCredentials) Invalidate(string) { c.pem, c.invalidations = c.now, c.invalidations+1 }
 
 func privateKeyPEM(t *testing.T, seed string) string {
 	t.Helper()
-	sum := sha256.Sum256([]byte(seed))
-	block, err := ssh.MarshalPrivateKey(ed25519Key(sum[:]), "")
+	block, err := ssh.MarshalPrivateKey(privateKeyFromSeed(seed), "")
 	require.NoError(t, err)
 	return string(pem.EncodeToMemory(block))
 }
 
 func TestOurKeyIsRefused(t *testing.T) {
-	s := (&testServer{session: echoSession, us: keyFromSeed(t, "another").PublicKey()}).listenOnLoopback(t)
+	s := (&testServer{session: echoSession, clientKey: keyFromSeed(t, "another").PublicKey()}).listenOnLoopback(t)
+
 	_, err := s.newRunner(t).Run(contextWithDeadline(t), s.asNode(), newCommand("x"))
+
 	require.ErrorIs(t, err, lifecycle.Unauthenticated)
 	require.Contains(t, err.Error(), "authorized_keys")
 }
@@ -305,16 +325,17 @@ func TestUnreachable(t *testing.T) {
 func TestParallelCommandsShareAConnection(t *testing.T) {
 	var open, most atomic.Int32
 	opened, gate := make(chan struct{}, 8), make(chan struct{})
-	s := (&testServer{session: func(_ ssh.Channel, _ string, r *sessionControl) {
+	s := (&testServer{session: func(_ ssh.Channel, _ string, ctl *sessionControl) {
 		n := open.Add(1)
 		for old := most.Load(); n > old && !most.CompareAndSwap(old, n); old = most.Load() {
 		}
 		opened <- struct{}{}
 		<-gate
 		open.Add(-1)
-		r.sendExitStatus(0)
+		ctl.sendExitStatus(0)
 	}}).listenOnLoopback(t)
 	r := s.newRunner(t)
+
 	var wg sync.WaitGroup
 	for range 8 {
 		wg.Go(func() {
@@ -327,13 +348,14 @@ func TestParallelCommandsShareAConnection(t *testing.T) {
 	}
 	close(gate)
 	wg.Wait()
-	dials, _, _ := s.requestCounts()
-	require.Equal(t, 1, dials)
-	require.EqualValues(t, 4, most.Load())
+
+	require.Equal(t, 1, s.stats().dials)
+	require.EqualValues(t, 4, most.Load(), "the default of MaxSessions")
 }
 
 func TestAWaiterGivesUpWithItsContext(t *testing.T) {
-	runInSynctest(t, func(t *testing.T, s *testServer, r *sshrun.Runner) {
+	server := &testServer{session: succeedAfter(time.Hour)}
+	runInSynctest(t, server, func(t *testing.T, s *testServer, r *sshrun.Runner) {
 		var wg sync.WaitGroup
 		for range 4 { // the default of MaxSessions
 			wg.Go(func() {
@@ -342,18 +364,16 @@ func TestAWaiterGivesUpWithItsContext(t *testing.T) {
 			})
 		}
 		synctest.Wait()
+
 		ctx, cancel := context.WithCancel(t.Context())
 		time.AfterFunc(time.Minute, cancel)
 		begin := time.Now()
 		_, err := r.Run(ctx, s.asNode(), newCommand("y"))
+
 		require.Equal(t, lifecycle.Canceled, lifecycle.KindOf(err))
 		require.Equal(t, time.Minute, time.Since(begin))
 		wg.Wait()
-		_, _, texts := s.requestCounts()
-		require.Equal(t, map[string]int{"x": 4}, texts)
-	}, func(_ ssh.Channel, _ string, r *sessionControl) {
-		time.Sleep(time.Hour)
-		r.sendExitStatus(0)
+		require.Equal(t, map[string]int{"x": 4}, s.stats().scripts)
 	})
 }
 
@@ -362,14 +382,15 @@ func TestARefusedSessionIsRetriedWhileOthersRun(t *testing.T) {
 	gate := make(chan struct{})
 	started := make(chan struct{}, 2)
 	s := (&testServer{
-		session: func(_ ssh.Channel, _ string, r *sessionControl) {
+		session: func(_ ssh.Channel, _ string, ctl *sessionControl) {
 			started <- struct{}{}
 			<-gate
-			r.sendExitStatus(0)
+			ctl.sendExitStatus(0)
 		},
 		accept: func(n int, _ ssh.NewChannel) bool { return n != 2 && n != 3 },
 	}).listenOnLoopback(t)
 	r := s.newRunner(t)
+
 	var wg sync.WaitGroup
 	for range 2 {
 		wg.Go(func() {
@@ -383,7 +404,7 @@ func TestARefusedSessionIsRetriedWhileOthersRun(t *testing.T) {
 
 	s = (&testServer{session: echoSession, accept: func(int, ssh.NewChannel) bool { return false }}).listenOnLoopback(t)
 	_, err := s.newRunner(t).Run(contextWithDeadline(t), s.asNode(), newCommand("x"))
-	require.ErrorIs(t, err, lifecycle.Unavailable, "nobody else runs: it would be refused for ever")
+	require.ErrorIs(t, err, lifecycle.Unavailable, "without other sessions, a retry cannot help")
 }
 
 func TestServerWithFewerSessionsGetsFurtherConnections(t *testing.T) {
@@ -391,14 +412,15 @@ func TestServerWithFewerSessionsGetsFurtherConnections(t *testing.T) {
 	var running sync.WaitGroup
 	running.Add(commands)
 	s := (&testServer{
-		session: func(_ ssh.Channel, _ string, r *sessionControl) {
+		session: func(_ ssh.Channel, _ string, ctl *sessionControl) {
 			running.Done()
 			running.Wait()
-			r.sendExitStatus(0)
+			ctl.sendExitStatus(0)
 		},
 		accept: func(n int, _ ssh.NewChannel) bool { return n <= commands/2 },
 	}).listenOnLoopback(t)
 	r := s.newRunner(t)
+
 	var wg sync.WaitGroup
 	for range commands {
 		wg.Go(func() {
@@ -411,37 +433,39 @@ func TestServerWithFewerSessionsGetsFurtherConnections(t *testing.T) {
 }
 
 func TestACutMidCommandIsUnknown(t *testing.T) {
-	s := (&testServer{session: func(ch ssh.Channel, script string, r *sessionControl) {
+	s := (&testServer{session: func(ch ssh.Channel, script string, ctl *sessionControl) {
 		_, _ = io.WriteString(ch, "some output")
 		if script == "after status" {
-			r.sendExitStatus(0)
+			ctl.sendExitStatus(0)
 		}
-		_ = r.conn.Close()
+		_ = ctl.conn.Close()
 	}}).listenOnLoopback(t)
 	r := s.newRunner(t)
+
 	for _, script := range []string{"before status", "after status"} {
 		_, err := r.Run(contextWithDeadline(t), s.asNode(), newCommand(script))
 		require.ErrorIs(t, err, lifecycle.Unknown, script)
 	}
-	_, _, texts := s.requestCounts()
-	require.Equal(t, map[string]int{"before status": 1, "after status": 1}, texts, "what was sent is not sent again")
+
+	want := map[string]int{"before status": 1, "after status": 1}
+	require.Equal(t, want, s.stats().scripts, "no script is sent twice")
 }
 
 func TestADeadConnectionIsReplacedBeforeSending(t *testing.T) {
-	s := (&testServer{session: echoSession}).listenOnLoopback(t)
+	s := startEchoServer(t)
 	r := s.newRunner(t)
+
 	for want := 1; want <= 3; want++ {
 		res, err := r.Run(contextWithDeadline(t), s.asNode(), newCommand("x", "y"))
 		require.NoError(t, err)
 		require.Equal(t, "y\n", string(res.Stdout))
-		dials, _, _ := s.requestCounts()
-		require.Equal(t, want, dials)
+		require.Equal(t, want, s.stats().dials)
 		s.closeAllConns()
 	}
 }
 
 func TestBrokenStreamsAreUnknown(t *testing.T) {
-	runInSynctest(t, func(t *testing.T, s *testServer, r *sshrun.Runner) {
+	runInSynctest(t, &testServer{session: echoSession}, func(t *testing.T, s *testServer, r *sshrun.Runner) {
 		c := newCommand("x")
 		c.Stdin = io.MultiReader(strings.NewReader("half"), brokenReader{})
 		_, err := r.Run(contextWithDeadline(t), s.asNode(), c)
@@ -453,7 +477,7 @@ func TestBrokenStreamsAreUnknown(t *testing.T) {
 		_, err = r.Run(contextWithDeadline(t), s.asNode(), c)
 		require.ErrorIs(t, err, lifecycle.Unknown)
 		require.ErrorIs(t, err, errBroken)
-	}, echoSession)
+	})
 }
 
 var errBroken = errors.New("broken")
@@ -472,7 +496,7 @@ type zeroReader struct{}
 func (zeroReader) Read(p []byte) (int, error) { clear(p); return len(p), nil }
 
 func TestOutputIsCapped(t *testing.T) {
-	s := (&testServer{session: func(ch ssh.Channel, script string, r *sessionControl) {
+	s := (&testServer{session: func(ch ssh.Channel, script string, ctl *sessionControl) {
 		if script == "stderr" {
 			_, _ = io.CopyN(ch.Stderr(), zeroReader{}, 1<<20)
 			_, _ = io.WriteString(ch.Stderr(), "the end")
@@ -482,15 +506,18 @@ func TestOutputIsCapped(t *testing.T) {
 				_, _ = ch.Write([]byte{1})
 			}
 		}
-		r.sendExitStatus(0)
+		ctl.sendExitStatus(0)
 	}}).listenOnLoopback(t)
 	r := s.newRunner(t)
+
 	res, err := r.Run(contextWithDeadline(t), s.asNode(), newCommand("fits"))
 	require.NoError(t, err)
 	require.Len(t, res.Stdout, 64<<20)
+
 	_, err = r.Run(contextWithDeadline(t), s.asNode(), newCommand("more"))
 	require.ErrorIs(t, err, lifecycle.Unknown)
 	require.Contains(t, err.Error(), "64 MiB")
+
 	res, err = r.Run(contextWithDeadline(t), s.asNode(), newCommand("stderr"))
 	require.NoError(t, err)
 	require.Len(t, res.Stderr, 64<<10)
@@ -498,12 +525,14 @@ func TestOutputIsCapped(t *testing.T) {
 }
 
 func TestStreamBothWays(t *testing.T) {
-	s := (&testServer{session: echoSession}).listenOnLoopback(t)
+	s := startEchoServer(t)
 	sent, received := sha256.New(), sha256.New()
 	c := newCommand("x")
 	c.Stdin = io.TeeReader(io.LimitReader(&randomReader{h: sha256.New()}, 64<<20), sent)
 	c.Stdout = received
+
 	_, err := s.newRunner(t).Run(contextWithDeadline(t), s.asNode(), c)
+
 	require.NoError(t, err)
 	require.Equal(t, sent.Sum(nil), received.Sum(nil))
 }
@@ -522,33 +551,31 @@ func (r *randomReader) Read(p []byte) (int, error) {
 
 // TestStdinIsNotWaitedFor has a command end while its input blocks.
 func TestStdinIsNotWaitedFor(t *testing.T) {
-	runInSynctest(t, func(t *testing.T, s *testServer, r *sshrun.Runner) {
+	runInSynctest(t, &testServer{session: succeedAfter(0)}, func(t *testing.T, s *testServer, r *sshrun.Runner) {
 		reader, writer := io.Pipe()
 		defer func() { _ = writer.Close() }()
 		c := newCommand("x")
 		c.Stdin = reader
+
 		_, err := r.Run(t.Context(), s.asNode(), c)
+
 		require.NoError(t, err)
-	}, func(_ ssh.Channel, _ string, r *sessionControl) { r.sendExitStatus(0) })
+	})
 }
 
 // runInSynctest runs a test with server and client in one synctest bubble, connected in memory.
-func runInSynctest(
-	t *testing.T, test func(t *testing.T, s *testServer, r *sshrun.Runner),
-	session func(ssh.Channel, string, *sessionControl), change ...func(*testServer),
-) {
+func runInSynctest(t *testing.T, s *testServer, test func(*testing.T, *testServer, *sshrun.Runner)) {
 	known := filepath.Join(t.TempDir(), "known_hosts")
 	synctest.Test(t, func(t *testing.T) {
-		s := &testServer{addr: "10.0.0.1:22", session: session}
-		for _, f := range change {
-			f(s)
-		}
+		s.addr = "10.0.0.1:22"
 		s.applyDefaults(t)
 		r := sshrun.New(sshrun.Config{
 			Signers: []ssh.Signer{keyFromSeed(t, "us")}, KnownHosts: known, Dial: s.dialInMemory,
 		})
 		require.NoError(t, r.SetHostKeys(t.Context(), s.asNode(), []string{authorizedKeyLine(s.hostKeys[0])}))
+
 		test(t, s, r)
+
 		require.NoError(t, r.Close())
 		s.closeAllConns()
 		s.wg.Wait()
@@ -556,17 +583,17 @@ func runInSynctest(
 }
 
 func TestAHungPeerIsDetected(t *testing.T) {
-	release := make(chan struct{})
-	runInSynctest(t, func(t *testing.T, s *testServer, r *sshrun.Runner) {
+	runInSynctest(t, &testServer{mute: true}, func(t *testing.T, s *testServer, r *sshrun.Runner) {
+		release := make(chan struct{})
 		defer close(release)
+		s.session = func(ssh.Channel, string, *sessionControl) { <-release }
+
 		begin := time.Now()
 		_, err := r.Run(t.Context(), s.asNode(), newCommand("x"))
+
 		require.ErrorIs(t, err, lifecycle.Unknown)
 		require.Contains(t, err.Error(), "did not respond to a keep-alive within 45s")
 		require.Equal(t, time.Minute, time.Since(begin))
-	}, func(ssh.Channel, string, *sessionControl) { <-release }, func(s *testServer) {
-		s.mute = true
-		release = make(chan struct{})
 	})
 }
 
@@ -577,79 +604,85 @@ func TestASilentConnectionIsReplaced(t *testing.T) {
 		s := &testServer{addr: "10.0.0.1:22", session: freezeIfStuck, wrap: newFreezableConn}
 		s.applyDefaults(t)
 		r := s.newRunner(t, func(c *sshrun.Config) { c.Dial = s.dialInMemory })
+
 		begin := time.Now()
 		_, err := r.Run(t.Context(), s.asNode(), newCommand("stuck"))
 		require.ErrorIs(t, err, lifecycle.Unknown)
 		require.ErrorContains(t, err, "did not respond to a keep-alive within 45s")
 		require.Equal(t, time.Minute, time.Since(begin))
+
 		_, err = r.Run(t.Context(), s.asNode(), newCommand("next"))
 		require.NoError(t, err)
-		dials, _, _ := s.requestCounts()
-		require.Equal(t, 2, dials)
+		require.Equal(t, 2, s.stats().dials)
 	})
 }
 
 func TestALivePeerMayTakeItsTime(t *testing.T) {
-	runInSynctest(t, func(t *testing.T, s *testServer, r *sshrun.Runner) {
+	server := &testServer{session: succeedAfter(10 * time.Hour)}
+	runInSynctest(t, server, func(t *testing.T, s *testServer, r *sshrun.Runner) {
 		begin := time.Now()
 		_, err := r.Run(t.Context(), s.asNode(), newCommand("x"))
+
 		require.NoError(t, err)
 		require.Equal(t, 10*time.Hour, time.Since(begin))
-	}, func(_ ssh.Channel, _ string, r *sessionControl) { time.Sleep(10 * time.Hour); r.sendExitStatus(0) })
+	})
 }
 
 func TestTheContextEndsACommand(t *testing.T) {
-	runInSynctest(t, func(t *testing.T, s *testServer, r *sshrun.Runner) {
+	server := &testServer{session: func(_ ssh.Channel, script string, ctl *sessionControl) {
+		if script == "x" {
+			time.Sleep(10*time.Minute + time.Second)
+		}
+		ctl.sendExitStatus(0)
+	}}
+	runInSynctest(t, server, func(t *testing.T, s *testServer, r *sshrun.Runner) {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 		defer cancel()
+
 		begin := time.Now()
 		_, err := r.Run(ctx, s.asNode(), newCommand("x"))
 		require.ErrorIs(t, err, lifecycle.Unknown)
 		require.ErrorIs(t, err, context.DeadlineExceeded)
 		require.Equal(t, 10*time.Minute, time.Since(begin))
+
 		// The peer acknowledges the end of the session: the connection is still good.
 		time.Sleep(time.Minute)
 		_, err = r.Run(t.Context(), s.asNode(), newCommand("quick"))
 		require.NoError(t, err)
-		dials, _, _ := s.requestCounts()
-		require.Equal(t, 1, dials)
-	}, func(_ ssh.Channel, script string, r *sessionControl) {
-		if script == "x" {
-			time.Sleep(10*time.Minute + time.Second)
-		}
-		r.sendExitStatus(0)
+		require.Equal(t, 1, s.stats().dials)
 	})
 }
 
 // An abandoned session without an acknowledgement retires its connection. OpenSSH acknowledges only
 // when the command ends, and a hung peer never does.
 func TestAnAbandonedSessionThatIsNotAcknowledged(t *testing.T) {
-	runInSynctest(t, func(t *testing.T, s *testServer, r *sshrun.Runner) {
+	server := &testServer{session: freezeIfStuck, wrap: newFreezableConn}
+	runInSynctest(t, server, func(t *testing.T, s *testServer, r *sshrun.Runner) {
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
+
 		begin := time.Now()
 		_, err := r.Run(ctx, s.asNode(), newCommand("stuck"))
 		require.ErrorIs(t, err, lifecycle.Unknown)
 		require.Equal(t, 5*time.Second, time.Since(begin))
+
 		time.Sleep(3 * time.Second)
-		s.mu.Lock()
-		require.Equal(t, 1, s.ended, "nobody else used the connection")
-		s.mu.Unlock()
+		require.Equal(t, 1, s.stats().ended, "the connection is closed, since no other command uses it")
+
 		_, err = r.Run(t.Context(), s.asNode(), newCommand("next"))
 		require.NoError(t, err)
 		require.Equal(t, 8*time.Second, time.Since(begin))
-		dials, _, _ := s.requestCounts()
-		require.Equal(t, 2, dials)
-	}, freezeIfStuck, func(s *testServer) { s.wrap = newFreezableConn })
+		require.Equal(t, 2, s.stats().dials)
+	})
 }
 
 // freezeIfStuck is a session that freezes its freezableConn for the script "stuck".
-func freezeIfStuck(_ ssh.Channel, script string, r *sessionControl) {
+func freezeIfStuck(_ ssh.Channel, script string, ctl *sessionControl) {
 	if script == "stuck" {
-		r.conn.(*freezableConn).frozen.Store(true)
+		ctl.conn.(*freezableConn).frozen.Store(true)
 		return
 	}
-	r.sendExitStatus(0)
+	ctl.sendExitStatus(0)
 }
 
 // freezableConn is a connection that, once frozen, lets nothing through but its end.
@@ -684,8 +717,10 @@ func TestAHandshakeThatHangsIsUnavailable(t *testing.T) {
 				near, _ := memPipe()
 				return near, nil
 			}})
+
 		begin := time.Now()
 		_, err := r.Run(t.Context(), lifecycle.Node{Name: "ncn-w001"}, newCommand("x"))
+
 		require.ErrorIs(t, err, lifecycle.Unavailable)
 		require.Equal(t, 10*time.Second, time.Since(begin))
 		require.NoError(t, r.Close())
@@ -694,32 +729,32 @@ func TestAHandshakeThatHangsIsUnavailable(t *testing.T) {
 
 // A connection that opens no session is replaced.
 func TestAPeerThatOpensNoSession(t *testing.T) {
-	release := make(chan struct{})
-	var first atomic.Bool
-	runInSynctest(t, func(t *testing.T, s *testServer, r *sshrun.Runner) {
+	runInSynctest(t, &testServer{session: succeedAfter(0)}, func(t *testing.T, s *testServer, r *sshrun.Runner) {
+		release := make(chan struct{})
 		defer close(release)
-		_, err := r.Run(t.Context(), s.asNode(), newCommand("x"))
-		require.NoError(t, err)
-		first.Store(true)
-		begin := time.Now()
-		_, err = r.Run(t.Context(), s.asNode(), newCommand("x"))
-		require.NoError(t, err)
-		require.Equal(t, 10*time.Second, time.Since(begin))
-		dials, _, _ := s.requestCounts()
-		require.Equal(t, 2, dials)
-	}, func(_ ssh.Channel, _ string, r *sessionControl) { r.sendExitStatus(0) }, func(s *testServer) {
-		release = make(chan struct{})
+		var hangsOnce atomic.Bool
 		s.accept = func(int, ssh.NewChannel) bool {
-			if first.CompareAndSwap(true, false) {
+			if hangsOnce.CompareAndSwap(true, false) {
 				<-release
 			}
 			return true
 		}
+		_, err := r.Run(t.Context(), s.asNode(), newCommand("x"))
+		require.NoError(t, err)
+
+		hangsOnce.Store(true)
+		begin := time.Now()
+		_, err = r.Run(t.Context(), s.asNode(), newCommand("x"))
+
+		require.NoError(t, err)
+		require.Equal(t, 10*time.Second, time.Since(begin))
+		require.Equal(t, 2, s.stats().dials)
 	})
 }
 
 func TestCloseEndsCommands(t *testing.T) {
-	runInSynctest(t, func(t *testing.T, s *testServer, r *sshrun.Runner) {
+	server := &testServer{session: func(ch ssh.Channel, _ string, _ *sessionControl) { _, _ = io.Copy(io.Discard, ch) }}
+	runInSynctest(t, server, func(t *testing.T, s *testServer, r *sshrun.Runner) {
 		failed := make(chan error, 1)
 		go func() {
 			c := newCommand("x")
@@ -728,11 +763,13 @@ func TestCloseEndsCommands(t *testing.T) {
 			failed <- err
 		}()
 		synctest.Wait()
+
 		begin := time.Now()
 		require.NoError(t, r.Close())
+
 		require.ErrorIs(t, <-failed, lifecycle.Unknown)
 		require.Equal(t, 2*time.Second, time.Since(begin), "the grace period for Stdin")
-	}, func(ch ssh.Channel, _ string, _ *sessionControl) { _, _ = io.Copy(io.Discard, ch) })
+	})
 }
 
 type blockingReader struct{ ctx context.Context }
@@ -742,10 +779,12 @@ func (b blockingReader) Read([]byte) (int, error) { <-b.ctx.Done(); return 0, io
 // The real sudo is tested by `make kubelets`.
 func TestSudoRunsTheWholeScriptWithItsInput(t *testing.T) {
 	s := serveProfile(t, `sudo() { [ "$1" = -n ] && shift 2 && AS=root "$@"; }; eval "$1"`)
+
 	out, err := s.newRunner(t, func(c *sshrun.Config) { c.Sudo = true }).Run(t.Context(), s.asNode(), lifecycle.Command{
 		Name: "test", Script: "IFS= read -r arg\necho \"$AS's $arg\"; cat",
 		Args: []string{"$(id)"}, Stdin: strings.NewReader("\x00rest"),
 	})
+
 	require.NoError(t, err)
 	require.Equal(t, "root's $(id)\n\x00rest", string(out.Stdout))
 }

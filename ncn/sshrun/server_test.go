@@ -10,6 +10,7 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"sync"
 	"testing"
@@ -35,11 +36,15 @@ func contextWithDeadline(t *testing.T) context.Context {
 	return ctx
 }
 
-// keyFromSeed returns the key that belongs to a seed.
+func privateKeyFromSeed(seed string) ed25519.PrivateKey {
+	sum := sha256.Sum256([]byte(seed))
+	return ed25519.NewKeyFromSeed(sum[:])
+}
+
+// keyFromSeed returns a deterministic key. By default, clients use "us", and servers "host".
 func keyFromSeed(t testing.TB, seed string) ssh.Signer {
 	t.Helper()
-	sum := sha256.Sum256([]byte(seed))
-	s, err := ssh.NewSignerFromKey(ed25519.NewKeyFromSeed(sum[:]))
+	s, err := ssh.NewSignerFromKey(privateKeyFromSeed(seed))
 	require.NoError(t, err)
 	return s
 }
@@ -68,25 +73,35 @@ func authorizedKeyLine(k ssh.Signer) string {
 
 // testServer is an SSH server for edge cases. The test defines what a session does.
 type testServer struct {
-	t        *testing.T
-	addr     string
-	hostKeys []ssh.Signer
-	us       ssh.PublicKey
-	session  func(ch ssh.Channel, script string, in *sessionControl)
-	login    func(ch ssh.Channel, commandLine string) (status int) // replaces session with a real shell
-	accept   func(n int, offered ssh.NewChannel) bool              // nil: all
-	mute     bool                                                  // leaves global requests unanswered
-	forwards bool                                                  // as a jump host
-	wrap     func(net.Conn) net.Conn
+	t         *testing.T
+	addr      string
+	hostKeys  []ssh.Signer
+	clientKey ssh.PublicKey
+	session   func(ch ssh.Channel, script string, in *sessionControl)
+	login     func(ch ssh.Channel, commandLine string) (status int) // replaces session with a real shell
+	accept    func(n int, offered ssh.NewChannel) bool              // nil: all
+	mute      bool                                                  // leaves global requests unanswered
+	forwards  bool                                                  // as a jump host
+	wrap      func(net.Conn) net.Conn
 
-	mu    sync.Mutex
-	texts map[string]int // scripts that were seen
-	dials int
-	ended int // connections that have ended
-	auths int
+	mu sync.Mutex
+	serverStats
 	user  string // of the last login
 	conns []net.Conn
 	wg    sync.WaitGroup
+}
+
+type serverStats struct {
+	dials   int
+	ended   int            // connections that have ended
+	auths   int            // login attempts
+	scripts map[string]int // how often each script was sent
+}
+
+func startEchoServer(t *testing.T) *testServer {
+	t.Helper()
+	s := &testServer{session: echoSession}
+	return s.listenOnLoopback(t)
 }
 
 // sessionControl lets a test session do more than write output.
@@ -118,6 +133,7 @@ func (s *testServer) listenOnLoopback(t *testing.T) *testServer {
 	require.NoError(t, err)
 	s.addr = l.Addr().String()
 	s.applyDefaults(t)
+
 	s.wg.Go(func() {
 		for {
 			c, err := l.Accept()
@@ -139,12 +155,12 @@ func (s *testServer) dialInMemory(context.Context, string, string) (net.Conn, er
 }
 
 func (s *testServer) applyDefaults(t *testing.T) {
-	s.t, s.texts = t, map[string]int{}
+	s.t, s.scripts = t, map[string]int{}
 	if s.hostKeys == nil {
 		s.hostKeys = []ssh.Signer{keyFromSeed(t, "host")}
 	}
-	if s.us == nil {
-		s.us = keyFromSeed(t, "us").PublicKey()
+	if s.clientKey == nil {
+		s.clientKey = keyFromSeed(t, "us").PublicKey()
 	}
 }
 
@@ -157,6 +173,25 @@ func (s *testServer) closeAllConns() {
 	s.conns = nil
 }
 
+func (s *testServer) newSSHConfig() *ssh.ServerConfig {
+	config := &ssh.ServerConfig{PublicKeyCallback: func(m ssh.ConnMetadata, k ssh.PublicKey) (*ssh.Permissions, error) {
+		s.mu.Lock()
+		s.user = m.User()
+		s.auths++
+		s.mu.Unlock()
+		if string(k.Marshal()) != string(s.clientKey.Marshal()) {
+			return nil, fmt.Errorf("no")
+		}
+		return nil, nil
+	}}
+
+	config.MaxAuthTries = 3 // package ssh allows twice as many refused keys, and sshd six
+	for _, k := range s.hostKeys {
+		config.AddHostKey(k)
+	}
+	return config
+}
+
 func (s *testServer) serveConn(c net.Conn) {
 	if s.wrap != nil {
 		c = s.wrap(c)
@@ -166,21 +201,8 @@ func (s *testServer) serveConn(c net.Conn) {
 	s.dials++
 	s.mu.Unlock()
 	defer func() { _ = c.Close() }()
-	config := &ssh.ServerConfig{PublicKeyCallback: func(m ssh.ConnMetadata, k ssh.PublicKey) (*ssh.Permissions, error) {
-		s.mu.Lock()
-		s.user = m.User()
-		s.auths++
-		s.mu.Unlock()
-		if string(k.Marshal()) != string(s.us.Marshal()) {
-			return nil, fmt.Errorf("no")
-		}
-		return nil, nil
-	}}
-	config.MaxAuthTries = 3 // package ssh allows twice as many refused keys, and sshd six
-	for _, k := range s.hostKeys {
-		config.AddHostKey(k)
-	}
-	_, channels, requests, err := ssh.NewServerConn(c, config)
+
+	_, channels, requests, err := ssh.NewServerConn(c, s.newSSHConfig())
 	if err != nil {
 		return
 	}
@@ -192,6 +214,7 @@ func (s *testServer) serveConn(c net.Conn) {
 		}
 	})
 	defer func() { s.mu.Lock(); s.ended++; s.mu.Unlock() }()
+
 	n := 0
 	for offered := range channels {
 		n++
@@ -211,7 +234,7 @@ func (s *testServer) serveConn(c net.Conn) {
 	}
 }
 
-// forwardChannel plays a jump host.
+// forwardChannel connects a channel to its destination, as a jump host does.
 func (s *testServer) forwardChannel(offered ssh.NewChannel) {
 	var to struct {
 		Host string
@@ -222,6 +245,7 @@ func (s *testServer) forwardChannel(offered ssh.NewChannel) {
 		_ = offered.Reject(ssh.Prohibited, "open failed")
 		return
 	}
+
 	c, err := net.Dial("tcp", net.JoinHostPort(to.Host, fmt.Sprint(to.Port)))
 	if err != nil {
 		_ = offered.Reject(ssh.ConnectionFailed, "connection refused")
@@ -232,6 +256,7 @@ func (s *testServer) forwardChannel(offered ssh.NewChannel) {
 	if err != nil {
 		return
 	}
+
 	s.wg.Go(func() { ssh.DiscardRequests(reqs) })
 	s.wg.Go(func() { _, _ = io.Copy(ch, c); _ = ch.Close() })
 	_, _ = io.Copy(c, ch)
@@ -244,16 +269,18 @@ func (s *testServer) serveSession(c net.Conn, ch ssh.Channel, reqs <-chan *ssh.R
 			_ = req.Reply(false, nil)
 			continue
 		}
+
 		var msg struct{ Command string }
 		_ = ssh.Unmarshal(req.Payload, &msg)
 		script, _ := envelope.ParseCommandLine(msg.Command)
 		s.mu.Lock()
-		s.texts[script]++
+		s.scripts[script]++
 		s.mu.Unlock()
 		if script == "refuse me" {
 			_ = req.Reply(false, nil)
 			continue
 		}
+
 		_ = req.Reply(true, nil)
 		s.wg.Go(func() { ssh.DiscardRequests(reqs) })
 		control := &sessionControl{ch: ch, conn: c}
@@ -268,22 +295,28 @@ func (s *testServer) serveSession(c net.Conn, ch ssh.Channel, reqs <-chan *ssh.R
 	}
 }
 
-func (s *testServer) requestCounts() (dials, auths int, texts map[string]int) {
+func (s *testServer) stats() serverStats {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	texts = map[string]int{}
-	for k, v := range s.texts {
-		texts[k] = v
-	}
-	return s.dials, s.auths, texts
+	stats := s.serverStats
+	stats.scripts = maps.Clone(s.scripts)
+	return stats
 }
 
 func (s *testServer) asNode() lifecycle.Node { return lifecycle.Node{Name: "ncn-w001", Addr: s.addr} }
 
 // echoSession is a session that returns its input.
-func echoSession(ch ssh.Channel, _ string, r *sessionControl) {
+func echoSession(ch ssh.Channel, _ string, ctl *sessionControl) {
 	_, _ = io.Copy(ch, ch)
-	r.sendExitStatus(0)
+	ctl.sendExitStatus(0)
+}
+
+// succeedAfter returns a session that ignores its input, and exits with status 0 after the delay.
+func succeedAfter(delay time.Duration) func(ssh.Channel, string, *sessionControl) {
+	return func(_ ssh.Channel, _ string, ctl *sessionControl) {
+		time.Sleep(delay)
+		ctl.sendExitStatus(0)
+	}
 }
 
 func newCommand(script string, args ...string) lifecycle.Command {

@@ -53,6 +53,7 @@ func TestSharedKeys(t *testing.T) {
 
 	require.NoError(t, logIn(before))
 	require.ErrorIs(t, logIn(after), lifecycle.Denied)
+
 	require.ErrorIs(t, newController().SetHostKeys(t.Context(), after.asNode(), []string{authorizedKeyLine(revoked)}),
 		lifecycle.Denied)
 	require.NoError(t, newController().SetHostKeys(t.Context(), after.asNode(),
