@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -27,9 +28,9 @@ type simulator struct {
 
 	faults         []*Fault
 	partitions     []partition
-	scheduled      []scheduledAction // in the order of their times
+	scheduled      []scheduledAction // earliest first
 	scheduledCount int
-	lastFaultEnd   time.Time // end of the last fault
+	lastFaultEnd   time.Time
 	step           int
 	trace          []Event
 	hash           hash.Hash64
@@ -44,14 +45,14 @@ type simulator struct {
 
 	mu          sync.Mutex
 	processes   []*Process
-	parked      []*blockedCall
+	blocked     []*blockedCall
 	seq         int
-	outstanding map[callKey]callOutcome
-	marked      map[context.Context]callOutcome
-	waits       map[string]string // by run: reason of the last wait
+	outstanding map[callKey]callOutcome         // to apply after the call has had its effect
+	toRepeat    map[context.Context]callOutcome // see takeLastCallOutcome
+	waits       map[string]string               // by run: reason of the last wait
 }
 
-// scheduledAction is a scheduled action of the simulator.
+// scheduledAction is a delayed part of a fault, such as the restart of a killed process.
 type scheduledAction struct {
 	at  time.Time
 	seq int
@@ -60,16 +61,23 @@ type scheduledAction struct {
 
 func newSimulator(cfg Config) *simulator {
 	s := &simulator{
-		Config: cfg.withDefaults(), original: cfg, wake: make(chan struct{}, 1), hash: fnv.New64a(),
+		Config:      cfg.withDefaults(),
+		original:    cfg,
+		wake:        make(chan struct{}, 1),
+		hash:        fnv.New64a(),
 		startTime:   time.Now(),
-		outstanding: map[callKey]callOutcome{}, marked: map[context.Context]callOutcome{}, waits: map[string]string{},
-		source: rand.NewPCG(0, 0),
+		outstanding: map[callKey]callOutcome{},
+		toRepeat:    map[context.Context]callOutcome{},
+		waits:       map[string]string{},
+		source:      rand.NewPCG(0, 0),
 	}
 	s.lastFaultEnd = s.startTime
+
 	s.cluster = fakes.New(cfg.Layout)
 	if cfg.Prepare != nil {
 		cfg.Prepare(s.cluster)
 	}
+
 	s.cluster.OnCall(s.blockCallUntilReleased, s.applyOutcomeAfterCall)
 	s.faults = s.generateFaults()
 	return s
@@ -93,12 +101,24 @@ func (s *simulator) run(ctx context.Context) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	s.root = ctx
+
 	s.startMainProcess(ctx)
 	for s.runStep() {
 	}
+	s.killAllProcesses()
+
+	time.Sleep(time.Hour) // for delayed effects
+	s.cluster.RunDueTimers()
+	s.elapsed = time.Since(s.startTime)
+	s.checkFinalState()
+}
+
+// killAllProcesses collects the errors of the processes, kills them, and waits until they return.
+func (s *simulator) killAllProcesses() {
 	s.mu.Lock()
 	all := slices.Clone(s.processes)
 	s.mu.Unlock()
+
 	for _, p := range all {
 		if p.err != nil && !p.dead && !p.stopped {
 			s.workErr = errors.Join(s.workErr, fmt.Errorf("%s: %w", p.Name, p.err))
@@ -106,10 +126,6 @@ func (s *simulator) run(ctx context.Context) {
 		p.kill()
 	}
 	s.work.Wait()
-	time.Sleep(time.Hour) // for delayed effects
-	s.cluster.RunDueTimers()
-	s.elapsed = time.Since(s.startTime)
-	s.checkFinalState()
 }
 
 // runStep executes one step of the simulation, and returns false at the end.
@@ -117,6 +133,7 @@ func (s *simulator) runStep() bool {
 	synctest.Wait()
 	s.clearWakeSignal()
 	s.runDueActions()
+
 	switch {
 	case s.step >= s.MaxSteps:
 		s.addViolation("I11", "the runs have not ended after %d calls: %s", s.step, s.describeOpenRuns())
@@ -128,12 +145,13 @@ func (s *simulator) runStep() bool {
 	case s.allProcessesEnded() && len(s.scheduled) == 0:
 		return false
 	}
+
 	ready := s.releasableCalls()
 	rng := s.randForStep()
 	switch {
 	case len(ready) == 0:
 		s.waitForEvent(s.lastFaultEnd.Add(s.RecoveryTimeout + time.Second))
-	case rng.IntN(64) == 0:
+	case rng.IntN(64) == 0: // hold back all calls for up to five seconds
 		s.waitForEvent(time.Now().Add(time.Duration(rng.Int64N(int64(5 * time.Second)))))
 		s.step++
 	default:
@@ -149,11 +167,12 @@ func (s *simulator) runStep() bool {
 	return true
 }
 
-// waitForEvent waits until a call arrives at a gate, an appointment is due, or the time is until.
+// waitForEvent waits until a call arrives at a gate, an action is due, or the time is up.
 func (s *simulator) waitForEvent(until time.Time) {
 	if len(s.scheduled) > 0 && s.scheduled[0].at.Before(until) {
 		until = s.scheduled[0].at
 	}
+
 	timer := time.NewTimer(time.Until(until))
 	defer timer.Stop()
 	select {
@@ -174,10 +193,7 @@ func (s *simulator) scheduleAfter(d time.Duration, do func()) {
 	s.scheduledCount++
 	s.scheduled = append(s.scheduled, scheduledAction{time.Now().Add(d), s.scheduledCount, do})
 	slices.SortFunc(s.scheduled, func(a, b scheduledAction) int {
-		if c := a.at.Compare(b.at); c != 0 {
-			return c
-		}
-		return a.seq - b.seq
+		return cmp.Or(a.at.Compare(b.at), a.seq-b.seq)
 	})
 	s.extendFaultPeriod(d)
 }
@@ -210,37 +226,40 @@ func (s *simulator) allProcessesEnded() bool {
 }
 
 // releaseCall lets a call pass, with the next matching fault.
-func (s *simulator) releaseCall(g *blockedCall) {
+func (s *simulator) releaseCall(call *blockedCall) {
 	s.step++
-	s.startDueFaults(g)
-	if g.p.paused || g.p.dead || !s.isCallBlocked(g) {
+	s.startDueFaults(call)
+	if call.process.paused || call.process.dead || !s.isCallBlocked(call) {
 		return
 	}
-	v, fault := s.applyFaultsToCall(g)
-	s.traceCall(g, fault)
+
+	outcome, fault := s.applyFaultsToCall(call)
+	s.traceCall(call, fault)
 	arrived := s.countArrivedCalls()
-	for _, same := range s.identicalJournalReads(g) {
+	for _, same := range s.identicalJournalReads(call) {
 		s.removeBlockedCall(same)
-		same.open <- v
+		same.open <- outcome
 	}
 	synctest.Wait()
+
 	if s.step%s.CheckEvery == 0 {
 		s.collectViolations()
 	}
-	if g.p.lapsed && g.op == journalOps+"holds" {
-		s.releaseWritesAfterLeaseCheck(g, arrived)
+	if call.process.leaseExpired && call.op == journalOps+"holds" {
+		s.releaseWritesAfterLeaseCheck(call, arrived)
 	}
 }
 
-// identicalJournalReads returns g and all indistinguishable reads of the journal, which come from
+// identicalJournalReads returns call and all indistinguishable journal reads, which come from
 // different goroutines. They pass together, because their order is random.
-func (s *simulator) identicalJournalReads(g *blockedCall) []*blockedCall {
-	if g.op != journalOps+"records" && g.op != journalOps+"holds" {
-		return []*blockedCall{g}
+func (s *simulator) identicalJournalReads(call *blockedCall) []*blockedCall {
+	if call.op != journalOps+"records" && call.op != journalOps+"holds" {
+		return []*blockedCall{call}
 	}
+
 	var all []*blockedCall
 	for _, other := range s.releasableCalls() {
-		if isSameCall(g, other) {
+		if isSameCall(call, other) {
 			all = append(all, other)
 		}
 	}
@@ -257,10 +276,10 @@ func (s *simulator) countArrivedCalls() int {
 // releaseWritesAfterLeaseCheck releases the writes that follow a check of the lease, before another
 // controller can take over. The package documentation explains why a controller is not stopped in
 // between.
-func (s *simulator) releaseWritesAfterLeaseCheck(look *blockedCall, arrived int) {
-	for _, g := range slices.Clone(s.releasableCalls()) {
-		if g.p == look.p && g.run == look.run && g.writes && g.seq > arrived {
-			s.releaseCall(g)
+func (s *simulator) releaseWritesAfterLeaseCheck(leaseCheck *blockedCall, arrived int) {
+	for _, call := range slices.Clone(s.releasableCalls()) {
+		if call.process == leaseCheck.process && call.run == leaseCheck.run && call.writes && call.seq > arrived {
+			s.releaseCall(call)
 		}
 	}
 }

@@ -4,13 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
-
-	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/fakes"
-	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
-	"github.com/ncnkit/lifecycle/journal"
 )
 
 // Kind is a kind of fault.
@@ -99,9 +93,9 @@ type Fault struct {
 	randomState uint64 // random numbers for the fault's own choices
 	skip        int    // number of matching calls to skip
 
-	writes         bool // affects only calls that change something
-	begins         bool // begins when an intent is recorded
-	inStep         bool // begins when a step of a run reads from the cluster
+	onlyWrites     bool // affects only calls that change something
+	startsAtIntent bool // begins when an intent is recorded
+	startsAtRead   bool // begins when a step of a run reads from the cluster
 	hadAdminAction bool // an administrator changed something while the controller was down
 }
 
@@ -111,6 +105,7 @@ func (f Fault) String() string {
 
 // randomBelow returns a random number below n, which depends only on the fault.
 func (f *Fault) randomBelow(n int) int {
+	// A linear congruential generator, with the constants of Knuth's MMIX.
 	f.randomState = f.randomState*6364136223846793005 + 1442695040888963407
 	return int(f.randomState >> 33 % uint64(n))
 }
@@ -125,6 +120,7 @@ func (s *simulator) generateFaults() []*Fault {
 	if s.MaxFaults <= 0 || len(s.Faults) == 0 {
 		return nil
 	}
+
 	rng := s.randFor("faults")
 	var all []*Fault
 	for i := range rng.IntN(s.MaxFaults + 1) {
@@ -133,13 +129,14 @@ func (s *simulator) generateFaults() []*Fault {
 			randomState: rng.Uint64() | 1,
 		}
 		f.skip = f.randomBelow(4)
-		f.writes = f.Kind == LoseReply && f.randomBelow(2) == 0
-		f.begins = f.Kind == AdminMount && f.randomBelow(2) == 0
-		f.inStep = f.Kind == Pause && f.randomBelow(4) > 0
+		f.onlyWrites = f.Kind == LoseReply && f.randomBelow(2) == 0
+		f.startsAtIntent = f.Kind == AdminMount && f.randomBelow(2) == 0
+		f.startsAtRead = f.Kind == Pause && f.randomBelow(4) > 0
 		if !slices.Contains(s.SkipFaults, i) {
 			all = append(all, f)
 		}
 	}
+
 	if s.original.Faults == nil {
 		all = append(all, s.generateExtraFaults()...)
 	}
@@ -152,6 +149,7 @@ func (s *simulator) generateFaults() []*Fault {
 func (s *simulator) generateExtraFaults() []*Fault {
 	rng := s.randFor("newer faults")
 	kinds := slices.Insert(extraFaultKinds(), 3, "") // a blank, so that old seeds still give the same faults
+
 	var all []*Fault
 	for i := range rng.IntN(3) {
 		f := &Fault{
@@ -173,15 +171,15 @@ func (s *simulator) markFaultFired(f *Fault, format string, args ...any) {
 
 // hadOnlyControllerFaults reports whether there were only faults that every run must survive, and
 // whether only one controller was active at a time.
-func (s *simulator) hadOnlyControllerFaults() (gentle, alone bool) {
-	alone = true
+func (s *simulator) hadOnlyControllerFaults() (survivable, singleController bool) {
+	singleController = true
 	for _, f := range s.faults {
 		if !f.Fired {
 			continue
 		}
 		switch f.Kind {
 		case Pause, SecondController:
-			alone = false
+			singleController = false
 		case Crash, CrashAfter, JournalFull, JournalLost, ClockStep, AcquireHeld, JournalRead, StopAtEnd:
 			if f.hadAdminAction {
 				return false, false
@@ -190,195 +188,5 @@ func (s *simulator) hadOnlyControllerFaults() (gentle, alone bool) {
 			return false, false
 		}
 	}
-	return true, alone
-}
-
-// applyFaultsToCall returns the effect of partitions and faults on a call.
-func (s *simulator) applyFaultsToCall(g *blockedCall) (callOutcome, string) {
-	if v, why := s.applyPartitionsToCall(g); why != "" {
-		return v, why
-	}
-	for _, f := range s.faults {
-		if f.Step > s.step {
-			break
-		}
-		if f.Fired || !faultCanAffectCall(f.Kind, g) || f.writes && !g.writes {
-			continue
-		}
-		if f.skip > 0 {
-			f.skip--
-			continue
-		}
-		v := s.injectCallFault(f, g)
-		return v, string(f.Kind) + " " + f.Detail
-	}
-	return callOutcome{}, ""
-}
-
-// faultCanAffectCall reports whether a fault of this kind can affect the call.
-func faultCanAffectCall(k Kind, g *blockedCall) bool {
-	op := fakes.Op(g.op)
-	switch k {
-	case Crash, CrashAfter:
-		return g.isClusterCall() || g.op == "journal.append"
-	case JournalFull, JournalLost:
-		return g.op == "journal.append"
-	case AcquireHeld:
-		return g.op == "journal.acquire"
-	case JournalRead:
-		return g.op == "journal.records" || g.op == "journal.signals" || g.op == "journal.holds"
-	case Panic: // not for the records by which a rollout starts its hosts
-		return g.op == "journal.append" && strings.HasPrefix(g.name, string(journal.RecordIntent)) &&
-			!strings.HasPrefix(g.host, "rollout-")
-	case Refuse, LoseReply, Hang, Slow:
-		return g.isClusterCall()
-	case Late:
-		return op == fakes.PowerSet || op == fakes.BSSPatch
-	case Ignore:
-		return op == fakes.PowerSet || op == fakes.PowerSetBoot || op == fakes.BSSPatch || op == fakes.StorePut
-	case Repeat:
-		return op == fakes.PowerSet || op == fakes.Exec && g.writes
-	case Stale:
-		return op == fakes.BSSGet
-	case WrongPowerState:
-		return op == fakes.PowerState
-	case CorruptObject:
-		return op == fakes.StorePut
-	case NodeCrash:
-		return g.isClusterCall() && op != fakes.InventoryRead && g.host != ""
-	}
-	return false
-}
-
-// injectedPanic is the value of an injected panic.
-const injectedPanic = "injected fault"
-
-// injectCallFault applies the fault to the call.
-func (s *simulator) injectCallFault(f *Fault, g *blockedCall) callOutcome {
-	w, m := s.cluster, fakes.Match{Op: fakes.Op(g.op), Host: g.host, Name: g.name}
-	s.markFaultFired(f, "")
-	switch f.Kind {
-	case Crash, CrashAfter:
-		return s.crashAndRestartProcess(f, g)
-	case JournalFull:
-		d := f.randomDuration(0, 20*time.Minute)
-		f.Detail = fmt.Sprintf("for %v", d.Round(time.Second))
-		s.addNetworkPartition(partition{p: g.p, journal: true, until: time.Now().Add(d)}, d)
-		v, _ := s.applyPartitionsToCall(g)
-		return v
-	case JournalLost:
-		return callOutcome{
-			lost: lifecycle.Wrap(lifecycle.Unknown.Errorf(
-				"the record was written, and the reply was lost (injected fault)"), g.host),
-		}
-	case AcquireHeld:
-		held := &lifecycle.LockedError{Resource: g.host, Run: "another", Owner: "another"}
-		return callOutcome{
-			err: lifecycle.Wrap(lifecycle.Conflict.Errorf("%w (injected fault)", held), g.host),
-		}
-	case JournalRead:
-		return callOutcome{
-			err: lifecycle.Wrap(lifecycle.Unavailable.Errorf("no response (injected fault)"), g.host),
-		}
-	case Panic:
-		f.Detail = g.step
-		return callOutcome{after: func() { panic(injectedPanic) }} //nolint:forbidigo // the fault is a panic
-	case Refuse:
-		kind := [...]lifecycle.Kind{
-			lifecycle.Unavailable, lifecycle.Unavailable, lifecycle.Internal, lifecycle.Timeout,
-		}[f.randomBelow(4)]
-		f.Detail = string(kind)
-		w.Fail(m, kind)
-	case LoseReply:
-		w.LoseReply(m)
-	case Hang:
-		w.Hang(m)
-	case Slow:
-		d := f.randomDuration(time.Second, 20*time.Second)
-		f.Detail = d.Round(time.Second).String()
-		g.p.busy = time.Now().Add(d)
-		w.Slow(m, d)
-	case Late:
-		d := f.randomDuration(20*time.Millisecond, 45*time.Millisecond)
-		if m.Op == fakes.PowerSet {
-			d = f.randomDuration(3*time.Second, 5*time.Minute)
-		}
-		f.Detail = d.Round(time.Millisecond).String()
-		s.extendFaultPeriod(d)
-		w.DelayEffect(m, d)
-	case Ignore:
-		w.Ignore(m)
-	case Stale:
-		w.ServeStale(m)
-	case WrongPowerState:
-		w.MisreportPower(m)
-	case Repeat:
-		return callOutcome{repeat: true}
-	case CorruptObject:
-		return callOutcome{after: func() { fakeaccess.ClusterOf(w).CorruptObjects(g.detail) }}
-	case NodeCrash:
-		w.Crash(m)
-		if f.randomBelow(2) == 0 {
-			s.schedulePowerOn(g.host, f.randomDuration(time.Minute, 30*time.Minute))
-		}
-	}
-	return callOutcome{}
-}
-
-// crashAndRestartProcess kills the process at the call, and starts a new one later.
-func (s *simulator) crashAndRestartProcess(f *Fault, g *blockedCall) callOutcome {
-	d := f.randomDuration(0, 15*time.Minute)
-	f.Detail = fmt.Sprintf("%s, restarted after %v", g.p.Name, d.Round(time.Second))
-	s.scheduleAfter(d, func() { s.startProcessWithWork(s.root, g.p.work) })
-	if f.randomBelow(4) == 0 {
-		f.hadAdminAction = true
-		s.scheduleAfter(d/2, func() {
-			s.injectAdminAction([...]Kind{AdminDisk, AdminMount, AdminReboot, AdminOff}[f.randomBelow(4)], f, g.host)
-		})
-	}
-	if f.Kind == Crash {
-		g.p.kill()
-		return callOutcome{err: errKilled}
-	}
-	return callOutcome{after: g.p.kill, lost: errKilled}
-}
-
-// partition is a broken connection between a controller and a host, a service or the journal.
-type partition struct {
-	p       *Process
-	journal bool
-	prefix  string // of the operations; may be empty
-	host    string
-	oneWay  bool // requests arrive, but responses are lost
-	until   time.Time
-}
-
-func (s *simulator) addNetworkPartition(c partition, d time.Duration) {
-	s.partitions = append(s.partitions, c)
-	s.extendFaultPeriod(d)
-}
-
-// applyPartitionsToCall returns the effect of partitions on a call.
-func (s *simulator) applyPartitionsToCall(g *blockedCall) (callOutcome, string) {
-	for _, c := range s.partitions {
-		switch {
-		case c.p != g.p || !time.Now().Before(c.until) || c.journal && g.op != "journal.append" ||
-			!c.journal && !g.isClusterCall():
-			continue
-		case c.journal:
-			return callOutcome{
-				err: lifecycle.Wrap(lifecycle.Unavailable.Errorf("no space left on device (injected fault)"), g.host),
-			}, "journal full"
-		case !strings.HasPrefix(g.op, c.prefix) || c.host != "" && c.host != g.host:
-			continue
-		}
-		m := fakes.Match{Op: fakes.Op(g.op), Host: g.host, Name: g.name}
-		if c.oneWay {
-			s.cluster.LoseReply(m)
-			return callOutcome{}, "cut off: no response"
-		}
-		s.cluster.Fail(m, lifecycle.Unavailable)
-		return callOutcome{}, "cut off"
-	}
-	return callOutcome{}, ""
+	return true, singleController
 }

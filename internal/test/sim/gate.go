@@ -9,27 +9,38 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/internal/runenv"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
 // blockedCall is a call that waits at the gate until the simulator releases it.
 type blockedCall struct {
-	p      *Process
-	op     string // a fakes.Op, or "journal.append"
-	host   string
-	name   string // of a command; of a record
-	run    string
-	step   string
-	detail string
-	caller string
-	claim  string // see runenv.ReservationKey
-	writes bool   // to a target other than the journal
-	seq    int
-	open   chan callOutcome
+	process     *Process
+	op          string // a fakes.Op, or "journal.append"
+	host        string
+	name        string // of the command or journal record
+	run         string
+	step        string
+	detail      string
+	caller      string
+	reservation string           // see runenv.ReservationKey
+	writes      bool             // to a target other than the journal
+	seq         int              // order of arrival
+	open        chan callOutcome // receives the outcome when the call is released
 }
 
 const journalOps = "journal."
 
 func (c *blockedCall) isClusterCall() bool { return !strings.HasPrefix(c.op, journalOps) }
+
+// isIntent reports whether the call records in the journal that a step is about to begin.
+func (c *blockedCall) isIntent() bool {
+	return c.op == "journal.append" && strings.HasPrefix(c.name, string(journal.RecordIntent))
+}
+
+// match selects the call for the fault injection of the fakes.
+func (c *blockedCall) match() fakes.Match {
+	return fakes.Match{Op: fakes.Op(c.op), Host: c.host, Name: c.name}
+}
 
 // callOutcome is the simulator's decision about a call.
 type callOutcome struct {
@@ -56,25 +67,27 @@ func (s *simulator) blockCallUntilReleased(c fakes.Call) error {
 	if p == nil {
 		return nil // an internal call of the cluster
 	}
-	g := &blockedCall{
-		p: p, op: string(c.Op), host: c.Host, name: c.Name, run: c.By.Run, step: c.By.Step, detail: c.Detail,
+
+	call := &blockedCall{
+		process: p, op: string(c.Op), host: c.Host, name: c.Name, run: c.By.Run, step: c.By.Step, detail: c.Detail,
 		writes: c.Writes,
 	}
-	v, err := s.waitForRelease(ctx, g)
+	outcome, err := s.waitForRelease(ctx, call)
 	if err != nil {
 		return err
 	}
-	if v.after != nil || v.lost != nil {
+
+	if outcome.after != nil || outcome.lost != nil {
 		s.mu.Lock()
-		s.outstanding[callKey{ctx, c.Op, c.Host, c.Name}] = v
+		s.outstanding[callKey{ctx, c.Op, c.Host, c.Name}] = outcome
 		s.mu.Unlock()
 	}
-	if v.repeat {
+	if outcome.repeat {
 		s.mu.Lock()
-		s.marked[ctx] = v
+		s.toRepeat[ctx] = outcome
 		s.mu.Unlock()
 	}
-	return v.err
+	return outcome.err
 }
 
 // callKey identifies one of several concurrent calls.
@@ -84,20 +97,21 @@ type callKey struct {
 	host, name string
 }
 
-// applyOutcomeAfterCall applies the rest of the verdict after the call's effect.
+// applyOutcomeAfterCall applies the rest of the outcome after the call has had its effect.
 func (s *simulator) applyOutcomeAfterCall(c fakes.Call) error {
 	key := callKey{c.Context(), c.Op, c.Host, c.Name}
 	s.mu.Lock()
-	v, ok := s.outstanding[key]
+	outcome, ok := s.outstanding[key]
 	delete(s.outstanding, key)
 	s.mu.Unlock()
 	if !ok {
 		return nil
 	}
-	if v.after != nil {
-		v.after()
+
+	if outcome.after != nil {
+		outcome.after()
 	}
-	return v.lost
+	return outcome.lost
 }
 
 // takeLastCallOutcome returns and removes the outcome of the last call with ctx, for the adapters
@@ -105,55 +119,60 @@ func (s *simulator) applyOutcomeAfterCall(c fakes.Call) error {
 func (s *simulator) takeLastCallOutcome(ctx context.Context) callOutcome {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	v := s.marked[ctx]
-	delete(s.marked, ctx)
-	return v
+	outcome := s.toRepeat[ctx]
+	delete(s.toRepeat, ctx)
+	return outcome
 }
 
 // waitForRelease waits until the simulator lets the call continue, its caller stops waiting, or the
 // process dies.
-func (s *simulator) waitForRelease(ctx context.Context, g *blockedCall) (callOutcome, error) {
-	g.caller, _ = ctx.Value(callerNameKey{}).(string)
-	g.claim, _ = ctx.Value(runenv.ReservationKey{}).(string)
+func (s *simulator) waitForRelease(ctx context.Context, call *blockedCall) (callOutcome, error) {
+	call.caller, _ = ctx.Value(callerNameKey{}).(string)
+	call.reservation, _ = ctx.Value(runenv.ReservationKey{}).(string)
 	if ctx.Value(runenv.InterruptKey{}) == (runenv.ConcurrentWithStep{}) { // the step may read the same Node
-		g.caller += " in the background"
+		call.caller += " in the background"
 	}
+
 	s.mu.Lock()
-	if g.p.dead {
+	if call.process.dead {
 		s.mu.Unlock()
 		return callOutcome{}, errKilled
 	}
 	s.seq++
-	g.seq = s.seq
-	g.open = make(chan callOutcome, 1)
-	s.parked = append(s.parked, g)
+	call.seq = s.seq
+	call.open = make(chan callOutcome, 1)
+	s.blocked = append(s.blocked, call)
 	s.mu.Unlock()
-	if ctx.Err() == nil { // an expired call is not announced, because such a last call of a wait depends on timing
+
+	// An expired call must not wake the simulator: whether a wait makes such a last call depends on
+	// goroutine scheduling.
+	if ctx.Err() == nil {
 		s.wakeSimulationLoop()
 	}
 	select {
-	case v := <-g.open:
-		return v, nil
+	case outcome := <-call.open:
+		return outcome, nil
 	case <-ctx.Done():
 	}
-	s.removeBlockedCall(g)
+
+	s.removeBlockedCall(call)
 	kind := lifecycle.KindOf(ctx.Err())
-	if g.writes {
+	if call.writes {
 		kind = lifecycle.Unknown
 	}
-	return callOutcome{}, lifecycle.Wrap(kind.Errorf("no response: %w", ctx.Err()), g.host)
+	return callOutcome{}, lifecycle.Wrap(kind.Errorf("no response: %w", ctx.Err()), call.host)
 }
 
-func (s *simulator) removeBlockedCall(g *blockedCall) {
+func (s *simulator) removeBlockedCall(call *blockedCall) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.parked = slices.DeleteFunc(s.parked, func(other *blockedCall) bool { return other == g })
+	s.blocked = slices.DeleteFunc(s.blocked, func(other *blockedCall) bool { return other == call })
 }
 
-func (s *simulator) isCallBlocked(g *blockedCall) bool {
+func (s *simulator) isCallBlocked(call *blockedCall) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return slices.Contains(s.parked, g)
+	return slices.Contains(s.blocked, call)
 }
 
 // wakeSimulationLoop wakes the simulator if it is in waitForEvent.
@@ -169,10 +188,11 @@ func (s *simulator) wakeSimulationLoop() {
 func (s *simulator) releasableCalls() []*blockedCall {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	list := s.ready[:0]
-	for _, g := range s.parked {
-		if !g.p.paused {
-			list = append(list, g)
+	for _, call := range s.blocked {
+		if !call.process.paused {
+			list = append(list, call)
 		}
 	}
 	if len(list) > 1 {
@@ -190,12 +210,12 @@ func isSameCall(a, b *blockedCall) bool {
 }
 
 func compareCalls(a, b *blockedCall) int {
-	if a.p.number != b.p.number {
-		return a.p.number - b.p.number
+	if a.process.number != b.process.number {
+		return a.process.number - b.process.number
 	}
 	for _, pair := range [...][2]string{
 		{a.caller, b.caller}, {a.host, b.host}, {a.run, b.run}, {a.op, b.op}, {a.step, b.step}, {a.name, b.name},
-		{a.detail, b.detail}, {a.claim, b.claim},
+		{a.detail, b.detail}, {a.reservation, b.reservation},
 	} {
 		if c := strings.Compare(pair[0], pair[1]); c != 0 {
 			return c

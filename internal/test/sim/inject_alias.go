@@ -29,6 +29,7 @@ func (a aliasInventory) Node(ctx context.Context, name string) (lifecycle.Node, 
 func (s *simulator) startRebuildUnderAlias(f *Fault, host string) {
 	id := fmt.Sprintf("alias-%d", f.Number)
 	s.markFaultFired(f, "%s%s is rebuilt as job %s", host, aliasSuffix, id)
+
 	s.startProcessWithWork(s.root, func(ctx context.Context, p *Process) error {
 		spec := ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{host + aliasSuffix}, Role: ncn.AnyRole}
 		_, err := p.newJobService().Submit(ctx, spec, job.WithID(id))

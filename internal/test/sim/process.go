@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math/rand/v2"
@@ -26,43 +27,43 @@ type Process struct {
 	Site    *ncn.Site
 	Journal journal.Journal
 
-	s      *simulator
+	sim    *simulator
 	work   Work
 	number int
 	ctx    context.Context
 	cancel context.CancelFunc
 	mem    *journal.Process
 
-	// guarded by s.mu
-	dead    bool
-	paused  bool
-	stopped bool          // the process was asked to stop
-	lapsed  bool          // the process was paused for longer than its lease
-	offset  time.Duration // of its clock
-	runs    int
-	busy    time.Time // end of the last slow write
-	ended   bool
-	err     error
+	// guarded by sim.mu
+	dead         bool
+	paused       bool
+	stopped      bool          // the process was asked to stop
+	leaseExpired bool          // the process was paused for longer than its lease
+	offset       time.Duration // of its clock
+	runs         int
+	busyUntil    time.Time // end of the last slow write
+	ended        bool
+	err          error
 }
 
 // Options returns the options for runs of this process: its journal, owner and clock.
 func (p *Process) Options() []lifecycle.Option {
 	return []lifecycle.Option{
 		engine.WithJournal(p.Journal), lifecycle.WithOwner(p.Name), engine.WithClock(p.Now),
-		lifecycle.WithActor("sim"), lifecycle.WithObserver(p.s.recordWaitReason),
+		lifecycle.WithActor("sim"), lifecycle.WithObserver(p.sim.recordWaitReason),
 	}
 }
 
 // Now returns the time of the process's wall clock, which may jump.
 func (p *Process) Now() time.Time {
-	p.s.mu.Lock()
-	defer p.s.mu.Unlock()
+	p.sim.mu.Lock()
+	defer p.sim.mu.Unlock()
 	return time.Now().Add(p.offset)
 }
 
 // Rand returns random numbers that depend only on the seed and on what. All processes get the same
 // numbers.
-func (p *Process) Rand(what string) *rand.Rand { return p.s.randFor("work " + what) }
+func (p *Process) Rand(what string) *rand.Rand { return p.sim.randFor("work " + what) }
 
 type callerNameKey struct{}
 
@@ -95,12 +96,8 @@ func (p *Process) ForEachHost(
 		})
 	}
 	wg.Wait()
-	for _, err := range errs {
-		if err != nil {
-			return err
-		}
-	}
-	return nil
+
+	return cmp.Or(errs...)
 }
 
 // runReportingPanic calls f, and reports a panic as a violation, so that the seed is printed.
@@ -108,7 +105,7 @@ func (p *Process) runReportingPanic(f func() error) (err error) {
 	defer func() {
 		if r := recover(); r != nil {
 			err = fmt.Errorf("panic: %v", r)
-			p.s.addViolation("panic", "%v\n%s", r, debug.Stack())
+			p.sim.addViolation("panic", "%v\n%s", r, debug.Stack())
 		}
 	}()
 	return f()
@@ -121,7 +118,7 @@ func (s *simulator) startMainProcess(ctx context.Context) *Process {
 
 func (s *simulator) startProcessWithWork(ctx context.Context, work Work) *Process {
 	s.mu.Lock()
-	p := &Process{s: s, work: work, number: len(s.processes) + 1, Cluster: s.cluster}
+	p := &Process{sim: s, work: work, number: len(s.processes) + 1, Cluster: s.cluster}
 	p.Name = fmt.Sprintf("c%d", p.number)
 	s.processes = append(s.processes, p)
 	s.mu.Unlock()
@@ -130,18 +127,7 @@ func (s *simulator) startProcessWithWork(ctx context.Context, work Work) *Proces
 	p.ctx = context.WithValue(ctx, processKey{}, p)
 	p.mem = s.cluster.Journal().Process(p.Name)
 	p.Journal = gatedJournal{p}
-	p.Site = s.cluster.Site()
-	p.Site.Inventory = aliasInventory{p.Site.Inventory}
-	p.Site.Exec = repeatingRunner{p.Site.Exec, s}
-	p.Site.Power = repeatingPower{p.Site.Power, s}
-	services := s.cluster.CSM()
-	services.BSS = newDeterministicBSS(services.BSS, s)
-	csm.Configure(p.Site, services)
-	p.Site.Journal = p.Journal
-	p.Site.Actor = "sim"
-	p.Site.PollInterval = s.PollInterval
-	p.Site.Now = p.Now
-	p.Site.NewID = p.nextRunID
+	p.Site = p.newSite()
 
 	s.work.Go(func() {
 		err := p.runReportingPanic(func() error { return work(p.ctx, p) })
@@ -153,28 +139,48 @@ func (s *simulator) startProcessWithWork(ctx context.Context, work Work) *Proces
 	return p
 }
 
+// newSite returns a site that uses the transports, journal and clock of the process.
+func (p *Process) newSite() *ncn.Site {
+	site := p.Cluster.Site()
+	site.Inventory = aliasInventory{site.Inventory}
+	site.Exec = repeatingRunner{site.Exec, p.sim}
+	site.Power = repeatingPower{site.Power, p.sim}
+
+	services := p.Cluster.CSM()
+	services.BSS = newDeterministicBSS(services.BSS, p.sim)
+	csm.Configure(site, services)
+
+	site.Journal = p.Journal
+	site.Actor = "sim"
+	site.PollInterval = p.sim.PollInterval
+	site.Now = p.Now
+	site.NewID = p.nextRunID
+	return site
+}
+
 func (p *Process) nextRunID() string {
-	p.s.mu.Lock()
-	defer p.s.mu.Unlock()
+	p.sim.mu.Lock()
+	defer p.sim.mu.Unlock()
 	p.runs++
 	return fmt.Sprintf("%s-%d", p.Name, p.runs)
 }
 
 // kill ends a process at once. Later calls of its goroutines have no effect.
 func (p *Process) kill() {
-	s := p.s
+	s := p.sim
 	s.mu.Lock()
 	p.dead = true
 	var mine []*blockedCall
-	s.parked = slices.DeleteFunc(s.parked, func(g *blockedCall) bool {
-		if g.p == p {
-			mine = append(mine, g)
+	s.blocked = slices.DeleteFunc(s.blocked, func(call *blockedCall) bool {
+		if call.process == p {
+			mine = append(mine, call)
 		}
-		return g.p == p
+		return call.process == p
 	})
 	s.mu.Unlock()
-	for _, g := range mine {
-		g.open <- callOutcome{err: errKilled}
+
+	for _, call := range mine {
+		call.open <- callOutcome{err: errKilled}
 	}
 	p.mem.Kill()
 	p.cancel()

@@ -14,33 +14,37 @@ func Shrink(t *testing.T, r Result) Result {
 	if len(r.Violations) == 0 {
 		return r
 	}
+
 	invariant := r.Violations[0].Invariant
-	again := func(cfg Config) bool {
+	stillFails := func(cfg Config) bool {
 		if got := Run(t, cfg); got.Violated(invariant) {
 			r = got
 			return true
 		}
 		return false
 	}
+
 	cfg := r.Config
 	cfg.FaultHorizon = cfg.withDefaults().FaultHorizon // FaultHorizon must not change with the layout
 	for _, layout := range smallerLayouts(cfg.Layout) {
 		fewer := cfg
 		fewer.Layout = layout
-		if again(fewer) {
+		if stillFails(fewer) {
 			cfg = fewer
 			break
 		}
 	}
+
 	for _, f := range slices.Backward(slices.Clone(r.Faults)) {
 		fewer := cfg
 		fewer.SkipFaults = append(slices.Clone(cfg.SkipFaults), f.Number)
-		if again(fewer) {
+		if stillFails(fewer) {
 			cfg = fewer
 		}
 	}
+
 	cfg.CheckEvery = 1
-	again(cfg)
+	stillFails(cfg)
 	return r
 }
 

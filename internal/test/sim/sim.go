@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -21,7 +22,7 @@ type Config struct {
 	// Work is the main function of the program under test. Required.
 	Work Work
 	// Prepare changes the cluster before the first controller starts, and may be nil.
-	Prepare func(w *fakes.Cluster)
+	Prepare func(cluster *fakes.Cluster)
 
 	// Faults are the kinds of faults to inject; nil means [Kinds]. The seed determines the number
 	// of faults, up to MaxFaults, and their times. If Faults is nil, there are up to two more of
@@ -59,6 +60,10 @@ type RunResult struct {
 	Message     string
 }
 
+func (r RunResult) String() string {
+	return fmt.Sprintf("%s of %s: %s %s", r.Run, r.Target, r.State, r.Message)
+}
+
 // Result is the result of a simulation.
 type Result struct {
 	Config         Config
@@ -77,8 +82,8 @@ type Result struct {
 
 // Violated reports whether the invariant, such as "I7", was violated; "" means any invariant.
 func (r Result) Violated(invariant string) bool {
-	for _, b := range r.Violations {
-		if invariant == "" || b.Invariant == invariant {
+	for _, v := range r.Violations {
+		if invariant == "" || v.Invariant == invariant {
 			return true
 		}
 	}
@@ -95,6 +100,7 @@ func Run(t *testing.T, cfg Config) Result {
 	if cfg.Layout.Kubeadm {
 		t.Fatalf("sim.Run: the simulator cannot schedule the requests of installers; unset Layout.Kubeadm")
 	}
+
 	var r Result
 	synctest.Test(t, func(t *testing.T) {
 		s := newSimulator(cfg)
@@ -123,19 +129,11 @@ func (c Config) withDefaults() Config {
 	if c.FaultHorizon == 0 {
 		c.FaultHorizon = 1200 * max(1, c.Layout.Masters+c.Layout.Workers+c.Layout.Storage+len(c.Layout.Nodes))
 	}
-	set := func(n *int, def int) {
-		if *n == 0 {
-			*n = def
-		}
-	}
-	set(&c.MaxSteps, 50_000)
-	set(&c.CheckEvery, 100)
-	if c.PollInterval == 0 {
-		c.PollInterval = 30 * time.Second
-	}
-	if c.RecoveryTimeout == 0 {
-		c.RecoveryTimeout = 24 * time.Hour
-	}
+
+	c.MaxSteps = cmp.Or(c.MaxSteps, 50_000)
+	c.CheckEvery = cmp.Or(c.CheckEvery, 100)
+	c.PollInterval = cmp.Or(c.PollInterval, 30*time.Second)
+	c.RecoveryTimeout = cmp.Or(c.RecoveryTimeout, 24*time.Hour)
 	return c
 }
 
@@ -151,8 +149,4 @@ func (s *simulator) buildResult() Result {
 		}
 	}
 	return r
-}
-
-func (r RunResult) String() string {
-	return fmt.Sprintf("%s of %s: %s %s", r.Run, r.Target, r.State, r.Message)
 }

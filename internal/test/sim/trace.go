@@ -14,7 +14,7 @@ type Event struct {
 	Process  string
 	Op       string // "exec", "power.set", "journal.append"
 	Host     string
-	Name     string // of a command, of a record
+	Name     string // of the command or journal record
 	Run      string
 	PlanStep string
 	Detail   string
@@ -38,12 +38,21 @@ func (e Event) String() string {
 }
 
 // traceCall adds a call to the trace.
-func (s *simulator) traceCall(g *blockedCall, fault string) {
+func (s *simulator) traceCall(call *blockedCall, fault string) {
 	e := Event{
-		Step: s.step, At: time.Since(s.startTime), Process: g.p.Name, Op: g.op, Host: g.host, Name: g.name,
-		Run: g.run, PlanStep: g.step, Detail: g.detail, Fault: fault,
+		Step:     s.step,
+		At:       time.Since(s.startTime),
+		Process:  call.process.Name,
+		Op:       call.op,
+		Host:     call.host,
+		Name:     call.name,
+		Run:      call.run,
+		PlanStep: call.step,
+		Detail:   call.detail,
+		Fault:    fault,
 	}
 	s.trace = append(s.trace, e)
+
 	var at [8]byte
 	binary.LittleEndian.PutUint64(at[:], uint64(e.At))
 	_, _ = s.hash.Write(at[:])
@@ -57,8 +66,8 @@ func (s *simulator) traceCall(g *blockedCall, fault string) {
 // faults and the first violation, and the writes to the journal.
 func (r Result) Report() string {
 	var b strings.Builder
-	for _, breach := range r.Violations {
-		fmt.Fprintln(&b, breach)
+	for _, violation := range r.Violations {
+		fmt.Fprintln(&b, violation)
 	}
 	fmt.Fprintf(&b, "seed %d, %d calls in %v of simulated time\n", r.Config.Seed, r.Steps, r.Elapsed.Round(time.Second))
 	fmt.Fprintf(&b, "replay: go test ./internal/test/sim -run %s -sim.seed=%d%s\n", r.test, r.Config.Seed,
@@ -67,6 +76,7 @@ func (r Result) Report() string {
 	for _, f := range r.Faults {
 		fmt.Fprintln(&b, "fault", f)
 	}
+
 	last := -1
 	for i, e := range r.Trace {
 		if !r.isRelevantEvent(i) {
@@ -78,6 +88,7 @@ func (r Result) Report() string {
 		last = i
 		fmt.Fprintln(&b, e)
 	}
+
 	for _, e := range r.Runs {
 		fmt.Fprintln(&b, "end:", e)
 	}
@@ -93,9 +104,12 @@ func (c Config) formatSkipFaultsFlag() string {
 
 func (r Result) isRelevantEvent(i int) bool {
 	e := r.Trace[i]
-	if e.Op == "journal.append" || r.FirstViolation > 0 && e.Step > r.FirstViolation-8 && e.Step <= r.FirstViolation {
+	leadsToViolation := r.FirstViolation > 0 && e.Step > r.FirstViolation-8 && e.Step <= r.FirstViolation
+	if e.Op == "journal.append" || leadsToViolation {
 		return true
 	}
+
+	// Keep two events before and after each fault.
 	for j := max(0, i-2); j <= min(len(r.Trace)-1, i+2); j++ {
 		if r.Trace[j].Fault != "" {
 			return true

@@ -51,11 +51,14 @@ func Rollout(policy rollout.Policy, spec ncn.Spec) Work {
 func Upgrade(spec ncn.Spec) Work {
 	return func(ctx context.Context, p *Process) error {
 		spec := spec
-		spec.Op, spec.Hosts, spec.Role = ncn.OpUpgrade, nil, ncn.AnyRole
+		spec.Op = ncn.OpUpgrade
+		spec.Role = ncn.AnyRole
+		spec.Hosts = nil
 		nodes, _ := p.Cluster.Nodes(context.Background()) //nolint:contextcheck // a call without faults
 		for _, n := range nodes {
 			spec.Hosts = append(spec.Hosts, n.Name)
 		}
+
 		retries := 0
 		return p.runJob(ctx, rolloutID, spec, func(scheduler.Status) bool {
 			retries++
@@ -65,7 +68,9 @@ func Upgrade(spec ncn.Spec) Work {
 }
 
 func rebuildOf(spec ncn.Spec, hosts ...string) ncn.Spec {
-	spec.Op, spec.Hosts, spec.Role = ncn.OpRebuild, hosts, ncn.Worker
+	spec.Op = ncn.OpRebuild
+	spec.Hosts = hosts
+	spec.Role = ncn.Worker
 	return spec
 }
 
@@ -93,7 +98,7 @@ func (p *Process) runJob(
 			if _, err = jobs.Submit(ctx, spec, job.WithID(id)); !isRetryableError(err) {
 				return err
 			}
-		case err != nil:
+		case err != nil: // retried below
 		case status.State == lifecycle.StateOpen:
 			err = jobs.Execute(ctx, id)
 		case status.State == lifecycle.StateDone || !shouldContinue(status):
@@ -101,6 +106,7 @@ func (p *Process) runJob(
 		default:
 			err = jobs.Continue(ctx, id)
 		}
+
 		if err == nil {
 			continue
 		}

@@ -22,16 +22,16 @@ func Plans(
 ) Work {
 	return func(ctx context.Context, p *Process) error {
 		return p.ForEachHost(ctx, workerNames(p.Cluster), width, func(ctx context.Context, host string) error {
-			t := &hostTask{p: p, host: host, plan: plan, planner: planner(p)}
+			t := &hostTask{process: p, host: host, plan: plan, planner: planner(p)}
 			return t.runOrResumeUntilDone(ctx)
 		})
 	}
 }
 
 // workerNames returns the names of the cluster's workers.
-func workerNames(w *fakes.Cluster) []string {
+func workerNames(cluster *fakes.Cluster) []string {
 	var hosts []string
-	nodes, _ := w.Nodes(context.Background()) // there are no faults for this call
+	nodes, _ := cluster.Nodes(context.Background()) // there are no faults for this call
 	for _, n := range nodes {
 		if n.Role == lifecycle.Worker {
 			hosts = append(hosts, n.Name)
@@ -42,7 +42,7 @@ func workerNames(w *fakes.Cluster) []string {
 
 // hostTask runs the plans of one host until the end.
 type hostTask struct {
-	p       *Process
+	process *Process
 	host    string
 	plan    func(context.Context, *Process, string) (*lifecycle.Plan, error)
 	planner lifecycle.Planner
@@ -64,17 +64,18 @@ func (t *hostTask) runOrResumeUntilDone(ctx context.Context) error {
 		case err != nil:
 			last = err
 		case id != "" && state == lifecycle.StateOpen:
-			last = engine.Resume(ctx, id, t.planner, t.p.Options()...)
+			last = engine.Resume(ctx, id, t.planner, t.process.Options()...)
 			if lifecycle.StateOf(last) == "" && !isRetryableError(last) {
 				return last // not temporary
 			}
-		case id != "" && (state == lifecycle.StateDone || ended > 1 || t.p.Rand("again "+t.host).IntN(4) > 0):
+		case id != "" && !t.shouldRunAgain(state, ended):
 			return nil
 		default:
 			if last = t.planAndRun(ctx); lifecycle.StateOf(last) == lifecycle.StateRefused {
 				refusals++
 			}
 		}
+
 		if ctx.Err() != nil || last == nil {
 			return ctx.Err()
 		}
@@ -86,6 +87,11 @@ func (t *hostTask) runOrResumeUntilDone(ctx context.Context) error {
 		}
 	}
 	return last
+}
+
+// shouldRunAgain simulates an operator who retries one in four failed runs, and only once.
+func (t *hostTask) shouldRunAgain(state lifecycle.State, endedRuns int) bool {
+	return state != lifecycle.StateDone && endedRuns <= 1 && t.process.Rand("again "+t.host).IntN(4) == 0
 }
 
 // isRetryableError reports whether to try again later.
@@ -102,19 +108,20 @@ func isRetryableError(err error) bool {
 func (t *hostTask) planAndRun(ctx context.Context) error {
 	planning, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
-	plan, err := t.plan(planning, t.p, t.host)
+	plan, err := t.plan(planning, t.process, t.host)
 	if err != nil {
 		return err
 	}
-	return engine.Run(ctx, plan, t.p.Options()...)
+	return engine.Run(ctx, plan, t.process.Options()...)
 }
 
 // findLatestRun returns the host's open or else latest run, and the number of ended runs.
 func (t *hostTask) findLatestRun(ctx context.Context) (id string, state lifecycle.State, ended int, err error) {
-	runs, err := t.p.Journal.Find(ctx, journal.Query{Target: t.host})
+	runs, err := t.process.Journal.Find(ctx, journal.Query{Target: t.host})
 	if err != nil {
 		return "", "", 0, err
 	}
+
 	for _, h := range slices.Backward(runs) {
 		if state != lifecycle.StateOpen {
 			id, state = h.Run, h.State
