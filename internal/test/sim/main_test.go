@@ -11,7 +11,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	debug.SetGCPercent(800) // the runs are short, and nothing of them stays
+	debug.SetGCPercent(800) // the runs are short, and keep no memory alive
 	flag.Parse()
 
 	defaults := map[string]int{

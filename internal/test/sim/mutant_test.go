@@ -15,11 +15,11 @@ import (
 	"github.com/ncnkit/lifecycle/internal/test/sim"
 )
 
-var mutantFlag = flag.String("sim.mutant", "", "the one mutant that TestMutants looks for")
+var mutantFlag = flag.String("sim.mutant", "", "run TestMutants for this bug only")
 
-// mutants are the known bugs that seeds must find, and the invariant that each breaks. The museum
-// has a scene for each other one: no-readback needs two lost writes in a row, which seeds find too
-// late. A bug that needs a rare fault within a few calls names the kinds to draw from.
+// mutants lists the known bugs that random seeds must find, and the invariant that each violates.
+// Package mutant has scripted scenarios for the others. For example, no-readback needs two lost
+// writes in a row, which takes too many seeds. A bug that needs a rare fault lists its kinds.
 var mutants = []knownBug{
 	{"record-before-do", "I14", nil},
 	{"delete-then-set", "I7", nil},
@@ -54,28 +54,29 @@ func (b knownBug) scenario(seed uint64) sim.Config {
 
 const maxMutantSeeds = 5000
 
-// Each known bug is found by one of the first seeds, which break nothing of the kind without it.
+// For each known bug, one of the first seeds violates the invariant with the bug, and not without.
 func TestMutants(t *testing.T) {
 	defer mutant.Set("")
-	for _, m := range mutants {
-		if *mutantFlag != "" && *mutantFlag != m.name {
+	for _, bug := range mutants {
+		if *mutantFlag != "" && *mutantFlag != bug.name {
 			continue
 		}
-		t.Run(m.name, func(t *testing.T) {
+		t.Run(bug.name, func(t *testing.T) {
 			for next := uint64(1); ; {
-				mutant.Set(m.name)
-				found := findFailingSeed(t, next, m)
+				mutant.Set(bug.name)
+				found := findFailingSeed(t, next, bug)
 				mutant.Set("")
 				if found.seed == 0 {
-					t.Errorf("%s survived %s for %d seeds", m.name, m.invariant, maxMutantSeeds)
+					t.Errorf("%s survived %s for %d seeds", bug.name, bug.invariant, maxMutantSeeds)
 					return
 				}
-				if r := sim.Run(t, m.scenario(found.seed)); r.Violated(m.invariant) {
-					t.Logf("seed %d breaks %s without the bug", found.seed, m.invariant)
+
+				if r := sim.Run(t, bug.scenario(found.seed)); r.Violated(bug.invariant) {
+					t.Logf("seed %d breaks %s without the bug", found.seed, bug.invariant)
 					next = found.seed + 1
 					continue
 				}
-				t.Logf("%s: seed %d: %s", m.name, found.seed, found.breach)
+				t.Logf("%s: seed %d: %s", bug.name, found.seed, found.violation)
 				return
 			}
 		})
@@ -83,8 +84,8 @@ func TestMutants(t *testing.T) {
 }
 
 type failingSeed struct {
-	seed   uint64
-	breach string
+	seed      uint64
+	violation string
 }
 
 // findFailingSeed returns the lowest seed from first on that breaks the bug's invariant.
@@ -95,23 +96,25 @@ func findFailingSeed(t *testing.T, first uint64, bug knownBug) failingSeed {
 	take := func() uint64 {
 		mu.Lock()
 		defer mu.Unlock()
-		if next++; next > maxMutantSeeds || lowest.seed != 0 {
+		next++
+		if next > maxMutantSeeds || lowest.seed != 0 {
 			return 0
 		}
 		return next
 	}
+
 	t.Run("seeds", func(t *testing.T) {
 		for range runtime.GOMAXPROCS(0) {
 			t.Run("", func(t *testing.T) {
 				t.Parallel()
 				for seed := take(); seed != 0; seed = take() {
-					for _, b := range sim.Run(t, bug.scenario(seed)).Violations {
-						if b.Invariant != bug.invariant {
+					for _, v := range sim.Run(t, bug.scenario(seed)).Violations {
+						if v.Invariant != bug.invariant {
 							continue
 						}
 						mu.Lock()
 						if lowest.seed == 0 || seed < lowest.seed {
-							lowest = failingSeed{seed, b.String()}
+							lowest = failingSeed{seed, v.String()}
 						}
 						mu.Unlock()
 					}
@@ -126,6 +129,7 @@ func findFailingSeed(t *testing.T, first uint64, bug knownBug) failingSeed {
 func TestMutantEditUnnoticed(t *testing.T) {
 	mutant.Set("edit-unnoticed")
 	defer mutant.Set("")
+
 	for seed := uint64(1); seed <= 300; seed++ {
 		if o := newBasicSequence(seed).playActions(t); o.rule == "wrong files" {
 			t.Log(o)
@@ -139,7 +143,7 @@ func TestMutantEditUnnoticed(t *testing.T) {
 // the permit. The wipe and the power-off of masters and storage nodes have no row: these steps also
 // refuse if a later run has changed the node.
 func TestMutantPermitUnchecked(t *testing.T) {
-	for _, row := range []struct {
+	tests := []struct {
 		step string
 		role lifecycle.Role
 		seed uint64
@@ -152,40 +156,46 @@ func TestMutantPermitUnchecked(t *testing.T) {
 		{"power-on", lifecycle.Worker, 3},
 		{"power-on", lifecycle.Master, 136},
 		{"power-on", lifecycle.Storage, 38},
-	} {
-		t.Run(row.step+" of a "+string(row.role), func(t *testing.T) {
-			s := newBasicSequence(row.seed)
-			s.losesLockTable = true // the record would stop the overtaken run first
-			require.Equal(t, row.role, s.role)
-			sound := s.playActions(t)
-			require.Empty(t, sound.rule, "without the bug: %s", sound)
-			mutant.Set("permit-unchecked in " + row.step)
+	}
+	for _, tt := range tests {
+		t.Run(tt.step+" of a "+string(tt.role), func(t *testing.T) {
+			s := newBasicSequence(tt.seed)
+			s.losesLockTable = true // otherwise the node lock would stop the overtaken run first
+			require.Equal(t, tt.role, s.role)
+			withoutBug := s.playActions(t)
+			require.Empty(t, withoutBug.rule, "without the bug: %s", withoutBug)
+
+			mutant.Set("permit-unchecked in " + tt.step)
 			defer mutant.Set("")
 			o := s.playActions(t)
+
 			require.Equal(t, "I21", o.rule, "%s", o)
 		})
 	}
 }
 
-// The oracle of TestRecovery notices each loss that nobody was asked about. A change of newSequence
-// gives the seeds another meaning.
+// The oracle of TestRecovery detects each loss of data without consent. Changing newSequence
+// invalidates these seeds.
 func TestMutantsOfLosses(t *testing.T) {
-	for _, row := range []struct {
+	tests := []struct {
 		bug, rule string
 		seed      uint64
 	}{
 		{"volumes-unlisted", "volume lost", kubeadmSeeds + 5},
 		{"consent-outlasts-service", "file destroyed", 117},
 		{"vanished-backup-unnoticed", "wrong files", kubeadmSeeds + 9},
-	} {
-		t.Run(row.bug, func(t *testing.T) {
-			s := newSequence(row.seed)
-			sound := s.playActions(t)
-			require.Empty(t, sound.rule, "without the bug: %s", sound)
-			mutant.Set(row.bug)
+	}
+	for _, tt := range tests {
+		t.Run(tt.bug, func(t *testing.T) {
+			s := newSequence(tt.seed)
+			withoutBug := s.playActions(t)
+			require.Empty(t, withoutBug.rule, "without the bug: %s", withoutBug)
+
+			mutant.Set(tt.bug)
 			defer mutant.Set("")
 			o := s.playActions(t)
-			require.Equal(t, row.rule, o.rule, "%s", o)
+
+			require.Equal(t, tt.rule, o.rule, "%s", o)
 		})
 	}
 }

@@ -28,7 +28,7 @@ type decision struct {
 
 type acceptance struct {
 	reason string
-	serial int // of the model, which orders the acceptance and the data of a volume
+	serial int // of the model; shows whether a volume was filled before or after the acceptance
 }
 
 func (d decision) accepts(loss string) bool { return d.accepted[loss].reason != "" }
@@ -44,7 +44,7 @@ func (d decision) consent() ncn.Consent {
 	return c
 }
 
-// accept gives a new reason each time, because a repeated reason renews nothing.
+// accept uses a new reason each time, because repeating a reason does not renew the consent.
 func (m *recoveryModel) accept(d *decision, loss string) {
 	all := map[string]acceptance{}
 	maps.Copy(all, d.accepted)
@@ -64,7 +64,8 @@ func (m *nodeModel) noteState(d *decision) {
 // sendDecision replaces the job's consent for one node. The caller of a single-node operation calls
 // the operation again.
 func (m *nodeModel) sendDecision(r request) (request, error) {
-	old, other := m.readJob(r.id), &r.decisions[m.peer().index]
+	old := m.readJob(r.id)
+	other := &r.decisions[m.peer().index]
 	other.unreachable = false // as Spec.WithConsent does
 	if other.backup == ncn.CurrentFiles || other.backup == ncn.NoFiles {
 		other.backup = ""
@@ -72,10 +73,12 @@ func (m *nodeModel) sendDecision(r request) (request, error) {
 	if !r.asJob || old.ID == "" {
 		return m.submitJob(r)
 	}
+
 	spec, err := job.SpecOf[ncn.Spec](old)
 	require.NoError(m.t, err)
 	delete(spec.Consent, m.node)
 	spec = spec.WithConsent(map[string]ncn.Consent{m.node: r.decisions[m.index].consent()})
+
 	m.noteState(&r.decisions[m.index])
 	m.counts["jobs that were updated with a decision"]++
 	return r, m.runOperatorCommand("update "+m.describe(r), r, func(p *operatorProcess) error {
@@ -92,7 +95,9 @@ func (m *nodeModel) decide(r *request, refusal *ncn.ConsentError, isFirst func(a
 	if !r.isWillingToAnswer(refusal) {
 		return false
 	}
-	d, isNew := &r.decisions[m.index], false
+
+	d := &r.decisions[m.index]
+	isNew := false
 	if refusal.Unreachable != nil && isFirst(answerUnreachable, m.node) {
 		d.unreachable = true
 		isNew = true
@@ -115,6 +120,7 @@ func (m *nodeModel) decide(r *request, refusal *ncn.ConsentError, isFirst func(a
 			isNew = true
 		}
 	}
+
 	if d.accepts(ncn.LossOSDs) && d.backup == ncn.NoFiles {
 		d.backup = ""
 	}
@@ -127,8 +133,10 @@ func (r request) isWillingToAnswer(refusal *ncn.ConsentError) bool {
 	losesData := slices.ContainsFunc(refusal.Losses, func(l ncn.Loss) bool {
 		return l.Accepted == "" && l.ID != "restart"
 	})
+	cannotChoose := func() bool { return len(refusal.Backup.Candidates) == 0 || r.op == ncn.OpReboot }
+
 	switch {
-	case refusal.Backup != nil && (len(refusal.Backup.Candidates) == 0 || r.op == ncn.OpReboot):
+	case refusal.Backup != nil && cannotChoose():
 		return false
 	case refusal.Unreachable != nil:
 		return r.consents && r.isReinstall()

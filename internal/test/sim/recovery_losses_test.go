@@ -17,8 +17,10 @@ import (
 // newSequence adds local volumes, repairs by hand and backups that vanish to a basic sequence. They
 // have a random source of their own, so that the seeds of basic sequences keep their meaning.
 func newSequence(seed uint64) sequence {
-	s, rng := newBasicSequence(seed), rand.New(rand.NewPCG(seed, 24))
+	s := newBasicSequence(seed)
+	rng := rand.New(rand.NewPCG(seed, 24))
 	s.isBasic = false
+
 	insert := func(actions ...action) {
 		at := pickOne(rng, 0, len(s.actions), rng.IntN(len(s.actions)+1))
 		s.actions = slices.Insert(s.actions, at, actions...)
@@ -29,18 +31,22 @@ func newSequence(seed uint64) sequence {
 	case 1:
 		insert(s.drawVanishingInRebuild(rng)...)
 	}
+
 	events := []action{(*nodeModel).repairByHand, loseBackups(rng.IntN(2) == 0)}
 	s.hasVolumes = s.role != lifecycle.Storage && rng.IntN(2) == 0
 	if s.hasVolumes {
-		events = append(events, addVolume(true), addVolume(false))
+		events = append(events, addVolume(keptDir), addVolume(unsavedDir))
 	}
 	for _, event := range events {
 		if rng.IntN(4) == 0 {
 			s.actions = slices.Insert(s.actions, rng.IntN(len(s.actions)+1), event)
 		}
 	}
+
 	if s.hasVolumes {
-		s.actions = slices.Insert(s.actions, 0, addVolume(rng.IntN(2) == 0), onPeer(addVolume(rng.IntN(2) == 0)))
+		ofNode := addVolume(pickOne(rng, keptDir, unsavedDir))
+		ofPeer := addVolume(pickOne(rng, keptDir, unsavedDir))
+		s.actions = slices.Insert(s.actions, 0, ofNode, onPeer(ofPeer))
 	}
 	if s.layout.Kubeadm {
 		s.addUnsavedFiles()
@@ -49,7 +55,7 @@ func newSequence(seed uint64) sequence {
 }
 
 // drawRepairAfterConsent returns a job that stops early, mostly with consent for a dead node. An
-// operator repairs the node, which serves, and may die again before the job is continued.
+// operator returns the node to service, and it may die again before the job is continued.
 func (s sequence) drawRepairAfterConsent(rng *rand.Rand) []action {
 	r := request{op: ncn.OpRebuild, asJob: true, consents: true, fault: drawFault(rng)}
 	r.fault.at /= 2
@@ -77,7 +83,7 @@ func (m *nodeModel) repairByHand() {
 	m.counts["repairs by hand"]++
 	wasServing := m.isServing()
 	if !m.machine.IsUp() {
-		m.takeDownManually("boot from the disk", false, func() { // the boot service does not see that boot
+		m.takeDownManually("boot from the disk", keepsDisks, func() { // the boot service does not see that boot
 			m.pressPower(power.ActionOff)
 			if !m.layout.NoBMC {
 				fromDisk := power.Boot{Device: power.Disk, EFI: true}
@@ -89,18 +95,21 @@ func (m *nodeModel) repairByHand() {
 	if !m.machine.IsUp() {
 		return
 	}
+
 	m.repairAccess()
 	if f := m.files[0]; !m.isInCluster() || !m.isOnNode(f.path, f.newestVersion().text) {
 		return
 	}
+
 	if n, _ := m.cluster.Kubernetes().Node(m.node); n.Unschedulable {
-		m.actManually("uncordon", false, func() {
+		m.actManually("uncordon", keepsDisks, func() {
 			m.cluster.Kubernetes().ChangeNode(m.node, func(n *kube.Node) { n.Unschedulable = false })
 		})
 	}
 	if !wasServing && m.isServing() {
 		m.counts["repairs by hand that returned a node to service"]++
 	}
+
 	editFile(0)(m)
 	m.fillVolumes()
 }
@@ -108,67 +117,73 @@ func (m *nodeModel) repairByHand() {
 // loseBackups deletes the newest backup, or all, as the expiry rule of a bucket or an operator
 // does.
 func loseBackups(all bool) action {
-	return func(w *nodeModel) {
-		prefixes, which := w.listBackups(), "all"
+	return func(m *nodeModel) {
+		prefixes := m.listBackups()
 		if len(prefixes) == 0 {
 			return
 		}
+
+		which := "all"
 		if !all {
 			prefixes = []string{slices.Max(prefixes)}
 			which = "the newest"
 		}
-		w.logf("%s: these backups vanish: %s", w.node, prefixes)
-		w.counts["vanished backups: "+which]++
-		w.hasLostBackups = true
+
+		m.logf("%s: these backups vanish: %s", m.node, prefixes)
+		m.counts["vanished backups: "+which]++
+		m.hasLostBackups = true
 		for _, prefix := range prefixes {
-			objects, err := w.cluster.Backups().List(w.ctx, prefix+"/")
-			require.NoError(w.t, err)
+			objects, err := m.cluster.Backups().List(m.ctx, prefix+"/")
+			require.NoError(m.t, err)
 			for _, o := range objects {
-				require.NoError(w.t, w.cluster.Backups().Delete(w.ctx, o.Key))
+				require.NoError(m.t, m.cluster.Backups().Delete(m.ctx, o.Key))
 			}
 		}
-		for _, f := range w.files {
-			if v := &f.versions[len(f.versions)-1]; v.isPending && !v.hasVanished && !w.isSaved(f, *v) {
+
+		for _, f := range m.files {
+			if v := &f.versions[len(f.versions)-1]; v.isPending && !v.hasVanished && !m.isSaved(f, *v) {
 				v.hasVanished = true
-				w.counts["vanished backups: texts that an erased node had to get back"]++
+				m.counts["vanished backups: texts that an erased node had to get back"]++
 			}
 		}
-		w.checkNothingDestroyed(func(fileVersion) bool { return true })
-		w.forgetDestroyedVolumes()
+
+		m.checkNothingDestroyed(func(fileVersion) bool { return true })
+		m.forgetDestroyedVolumes()
 	}
 }
 
-// keptDir is a path of the backup at a site with volumes.
-const keptDir = "/srv/kept"
+// The parent directories of local volumes. Backups include only keptDir.
+const (
+	keptDir    = "/srv/kept"
+	unsavedDir = "/srv/unsaved"
+)
 
-// localVolume is a bound PersistentVolume on the root file system. Its one file has its name.
+// localVolume is a bound PersistentVolume on the root file system. Its only file contains its name.
 type localVolume struct {
 	name, dir string
-	isKept    bool // beneath keptDir
 	hasData   bool
 	filledAt  int // serial of the model
 }
 
 func (v *localVolume) file() string { return v.dir + "/table" }
 
-func addVolume(isKept bool) action {
-	return func(w *nodeModel) {
-		if !w.isServing() {
+func addVolume(parent string) action {
+	return func(m *nodeModel) {
+		if !m.isServing() {
 			return
 		}
-		v, parent := &localVolume{name: w.newName("pv"), isKept: isKept}, "/srv/unsaved"
-		if isKept {
-			parent = keptDir
-		}
+
+		v := &localVolume{name: m.newName("pv")}
 		v.dir = parent + "/" + v.name
-		w.counts["volumes in "+parent]++
-		w.volumes = append(w.volumes, v)
-		require.NoError(w.t, w.machine.AddLocalVolume(v.name, v.dir))
-		w.fillVolumes()
+
+		m.counts["volumes in "+parent]++
+		m.volumes = append(m.volumes, v)
+		require.NoError(m.t, m.machine.AddLocalVolume(v.name, v.dir))
+		m.fillVolumes()
 	}
 }
 
-// fillVolumes is the pods of a serving node, which write new data to empty volumes.
+// fillVolumes simulates the pods of a node in service, which write new data to empty volumes.
 func (m *nodeModel) fillVolumes() {
 	if !m.isServing() {
 		return
@@ -178,8 +193,9 @@ func (m *nodeModel) fillVolumes() {
 		if m.isOnNode(v.file(), v.name) {
 			continue
 		}
+
 		v.filledAt = m.serial
-		m.actManually("fill the volume "+v.dir, false, func() {
+		m.actManually("fill the volume "+v.dir, keepsDisks, func() {
 			file := fakes.File{Mode: 0o600, Data: []byte(v.name), ModTime: time.Now()}
 			require.NoError(m.t, m.machine.PutFile(v.file(), file))
 		})
@@ -190,10 +206,12 @@ func (m *nodeModel) isVolumeSaved(v *localVolume) bool {
 	return m.isSaved(&trackedFile{path: v.file()}, fileVersion{text: v.name})
 }
 
-// forgetDestroyedVolumes follows a loss that no command has caused.
+// forgetDestroyedVolumes updates the oracle after a loss that no command has caused.
 func (m *nodeModel) forgetDestroyedVolumes() {
 	for _, v := range m.volumes {
-		v.hasData = v.hasData && (m.isOnNode(v.file(), v.name) || m.isVolumeSaved(v))
+		if v.hasData {
+			v.hasData = m.isOnNode(v.file(), v.name) || m.isVolumeSaved(v)
+		}
 	}
 }
 

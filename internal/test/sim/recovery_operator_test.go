@@ -19,7 +19,6 @@ import (
 	"github.com/ncnkit/lifecycle/internal/fakemodel/disks"
 	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
 	"github.com/ncnkit/lifecycle/job"
-	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/power"
 )
@@ -31,7 +30,7 @@ type request struct {
 	asJob       bool
 	withPeer    bool // the job has both nodes
 	peerIsFirst bool
-	isLast      bool
+	isLast      bool // the rebuild that ends the sequence
 	fault       fault
 	bootTimeout time.Duration // of the first process; 0 means the default
 
@@ -42,7 +41,7 @@ type request struct {
 	guess       int  // if not 0, selects a candidate without looking at its files
 
 	id        string
-	at        int // the controller
+	at        int // index of the controller
 	hosts     []string
 	decisions [2]decision // by node
 	docs      string
@@ -61,6 +60,7 @@ var operationOf = map[ncn.Op]func(context.Context, ncn.Host, ...ncn.Option) erro
 
 func (r request) isReinstall() bool { return r.op == ncn.OpRebuild || r.op == ncn.OpRollback }
 
+// describe formats the request like a command line, for the log.
 func (m *recoveryModel) describe(r request) string {
 	words := append([]string{string(r.op)}, r.hosts...)
 	if r.image != nil {
@@ -69,6 +69,7 @@ func (m *recoveryModel) describe(r request) string {
 	if r.bootTimeout != 0 {
 		words = append(words, "--boot-timeout="+r.bootTimeout.String())
 	}
+
 	for i, d := range r.decisions {
 		if d.unreachable {
 			words = append(words, "--unreachable="+m.hosts[i])
@@ -83,29 +84,38 @@ func (m *recoveryModel) describe(r request) string {
 			words = append(words, "--backup="+m.hosts[i]+"="+d.backup)
 		}
 	}
+
 	if r.docs != "" {
 		words = append(words, "--docs=docs-csm.rpm")
 	}
 	return strings.Join(words, " ") + " (" + r.id + ")"
 }
 
-func (r request) sendTo(w *nodeModel) { _, _ = w.sendUntilAnswered(r) }
+func (r request) sendTo(m *nodeModel) { _, _ = m.sendUntilAnswered(r) }
 
 func (m *nodeModel) sendUntilAnswered(r request) (request, error) {
 	r.hosts = []string{m.node}
 	if r.withPeer {
-		r.asJob, r.hosts = true, append(r.hosts, m.peer().node)
+		r.asJob = true
+		r.hosts = append(r.hosts, m.peer().node)
 		m.counts["jobs of two nodes"]++
 	}
 	if r.peerIsFirst {
 		slices.Reverse(r.hosts)
 	}
+
 	return m.answerRefusals(m.submitJob(r))
 }
 
 // submitJob sends a request as a new job, or as a single-node operation.
 func (m *recoveryModel) submitJob(r request) (request, error) {
-	r.id, r.at = m.newName(map[bool]string{false: "run", true: "job"}[r.asJob]), m.at
+	prefix := "run"
+	if r.asJob {
+		prefix = "job"
+	}
+	r.id = m.newName(prefix)
+	r.at = m.at
+
 	for i, n := range m.nodes {
 		n.noteState(&r.decisions[i])
 		for _, loss := range slices.Sorted(maps.Keys(r.decisions[i].accepted)) { // a new job accepts again
@@ -115,6 +125,7 @@ func (m *recoveryModel) submitJob(r request) (request, error) {
 	r.hasRebuildOpenElsewhere = r.op == ncn.OpPostRebuildKube && m.hasOpenRebuildAt(1-m.at)
 	r.wasArmed = m.isArmedStorageNode(r)
 	m.sent[r.id] = r
+
 	return r, m.runOperatorCommand(m.describe(r), r, func(p *operatorProcess) error {
 		if r.asJob {
 			spec := ncn.Spec{Op: r.op, Hosts: r.hosts, Role: m.role, Image: r.image, Docs: r.docs}
@@ -124,6 +135,7 @@ func (m *recoveryModel) submitJob(r request) (request, error) {
 			}
 			return p.jobs.Run(p.ctx, spec.WithConsent(answers), job.WithID(r.id))
 		}
+
 		opts := m.operationOptions(r)
 		if open, _ := p.jobs.List(p.ctx, job.Filter{Open: true, Host: r.hosts[0]}); len(open) == 0 {
 			opts = append(opts, ncn.WithID(r.id)) // as with ncnctl, an operator's command continues no failed job
@@ -133,7 +145,9 @@ func (m *recoveryModel) submitJob(r request) (request, error) {
 }
 
 func (m *recoveryModel) operationOptions(r request) []ncn.Option {
-	opts, d := []ncn.Option{m.role}, r.decisions[m.findNode(r.hosts[0]).index]
+	d := r.decisions[m.findNode(r.hosts[0]).index]
+
+	opts := []ncn.Option{m.role}
 	if r.image != nil {
 		opts = append(opts, ncn.Image(r.image.Path, r.image.Version))
 	}
@@ -176,7 +190,8 @@ func (m *recoveryModel) continueJob(r request) error {
 	})
 }
 
-// answerRefusals answers each refusal as it advises, and each only once.
+// answerRefusals follows the advice of each refusal and retries, until the request succeeds or a
+// refusal repeats.
 func (m *recoveryModel) answerRefusals(r request, err error) (request, error) {
 	answered := map[string]bool{}
 	isFirst := func(refusal, node string) bool {
@@ -187,18 +202,25 @@ func (m *recoveryModel) answerRefusals(r request, err error) (request, error) {
 		m.counts["refusals: "+refusal]++
 		return true
 	}
+
 	for err != nil && m.rule == "" {
 		refusal, needsConsent := errors.AsType[*ncn.ConsentError](err)
 		seemsAlive := needsConsent && refusal.Unreachable != nil && refusal.Unreachable.Alive
 		atRisk := m.findNodeWithOSDsAtRisk(r, err)
 		locked, isLocked := errors.AsType[*lifecycle.LockedError](err)
+		isLockedByOther := isLocked && locked.Run != "" && !strings.HasPrefix(locked.Run+"-", r.id+"-")
 		interrupted := findInterruptedDisruption(err)
-		overtaken, repaired := m.findRefusedRebuiltNode(r), m.findNodeWithUnnamedNewDisk(r)
+		overtaken := m.findRefusedRebuiltNode(r)
+		repaired := m.findNodeWithUnnamedNewDisk(r)
 		unidentified := m.findNodeWithUnknownBoard(r)
-		if r.hesitates && (needsConsent || atRisk != nil) {
+		isOrWasArmed := func() bool { return r.wasArmed || m.isArmedStorageNode(r) }
+
+		needsDecision := needsConsent || atRisk != nil
+		if r.hesitates && needsDecision {
 			r.hesitates = false
 			m.nodes[0].serveMonth()
 		}
+
 		switch {
 		case m.otherStore != nil && isFirst("mount the site's store", ""):
 			m.otherStore = nil
@@ -207,7 +229,7 @@ func (m *recoveryModel) answerRefusals(r request, err error) (request, error) {
 			m.findNode(refusal.Node).repairAccess()
 			r, err = m.tryAgain(r)
 		case atRisk != nil && r.repairs && !atRisk.hasNewDisks && isFirst("turn the storage node on", atRisk.node):
-			atRisk.actManually("press on", false, func() { atRisk.pressPower(power.ActionOn) })
+			atRisk.actManually("press on", keepsDisks, func() { atRisk.pressPower(power.ActionOn) })
 			r.decisions[atRisk.index] = decision{} // they were for an unreachable node
 			delete(answered, answerUnreachable+atRisk.node)
 			r, err = atRisk.sendDecision(r)
@@ -216,16 +238,14 @@ func (m *recoveryModel) answerRefusals(r request, err error) (request, error) {
 		case repaired != nil && isUnmetCondition(err) && isFirst("name the new disk", repaired.node):
 			r.decisions[repaired.index].disk = repaired.findSystemDisk()
 			r, err = repaired.sendDecision(r)
-		case unidentified != nil && isUnmetCondition(err) &&
-			isFirst("accept the board", unidentified.node):
+		case unidentified != nil && isUnmetCondition(err) && isFirst("accept the board", unidentified.node):
 			m.accept(&r.decisions[unidentified.index], "board")
 			r, err = unidentified.sendDecision(r)
 		case m.lacksDocs(r, err) && isFirst("give docs-csm", ""):
 			r.docs = filepath.Join(m.t.TempDir(), "docs-csm.rpm")
 			require.NoError(m.t, os.WriteFile(r.docs, fakes.BuildEmptyRPM("docs-csm", "1.6.0", "1", "noarch"), 0o600))
 			r, err = m.submitJob(r)
-		case isLocked && r.consents && locked.Run != "" && !strings.HasPrefix(locked.Run+"-", r.id+"-") &&
-			isFirst("end the open run", locked.Run):
+		case isLockedByOther && r.consents && isFirst("end the open run", locked.Run):
 			m.clearLock(locked, r.cancelsOpen)
 			if r.isLast { // the old job would leave a node alone that the open run has rebuilt
 				r, err = m.submitJob(r)
@@ -235,7 +255,7 @@ func (m *recoveryModel) answerRefusals(r request, err error) (request, error) {
 		case interrupted != "" && r.isLast && isFirst("finish the interrupted disruption", interrupted):
 			m.nodes[0].finishAtItsController(interrupted, r.cancelsOpen)
 			r, err = m.submitJob(r)
-		case (r.wasArmed || m.isArmedStorageNode(r)) && r.consents && isUnmetCondition(err) && isFirst("disarm", ""):
+		case isOrWasArmed() && r.consents && isUnmetCondition(err) && isFirst("disarm", ""):
 			_, _ = m.submitJob(request{op: ncn.OpDisarm, hosts: m.hosts[:1]})
 			r, err = m.tryAgain(r)
 		case isOfEqualJob(r, err) && isFirst("make a new plan", ""):
@@ -281,7 +301,7 @@ func (m *recoveryModel) findNodeWithUnknownBoard(r request) *nodeModel {
 	return nil
 }
 
-// findSystemDisk is an operator who reads the label on the disk of a kubeadm machine.
+// findSystemDisk returns the disk ID that an operator would read from the label of the system disk.
 func (m *nodeModel) findSystemDisk() string {
 	devices := fakeaccess.MachineOf(m.machine).ListDevices("")
 	at := slices.IndexFunc(devices, func(d blockdev.Device) bool { return d.Type == "disk" && !disks.HasData(&d) })
@@ -306,6 +326,7 @@ func (m *recoveryModel) hasMetFailedEqualJob(r request, err error) bool {
 	if r.asJob || m.readJob(r.id).ID != "" {
 		return false
 	}
+
 	_, isLocked := errors.AsType[*lifecycle.LockedError](err)
 	_, isLimited := errors.AsType[*ncn.DisruptionLimitError](err)
 	isIdle := lifecycle.KindOf(err) == lifecycle.Conflict && !isLocked && !isLimited
@@ -339,11 +360,14 @@ func (m *nodeModel) continueLast() {
 	if id == "" {
 		return
 	}
+
 	time.Sleep(2 * time.Hour)
-	r, wasOpen := m.recallRequest(id), m.readJob(id).State == lifecycle.StateOpen
+	r := m.recallRequest(id)
+	wasOpen := m.readJob(id).State == lifecycle.StateOpen
 	if wasOpen && m.losesLockTable {
 		m.deleteLockTable()
 	}
+
 	err := m.continueJob(r)
 	if wasOpen && isUnmetCondition(err) && m.rule == "" {
 		err = m.continueJob(r)
@@ -356,7 +380,9 @@ func (m *nodeModel) continueLast() {
 // recallRequest returns the request of a job, for a later process.
 func (m *recoveryModel) recallRequest(id string) request {
 	r := m.sent[id]
-	r.fault, r.bootTimeout, r.asJob = fault{}, 0, true
+	r.fault = fault{}
+	r.bootTimeout = 0
+	r.asJob = true
 	return r
 }
 
@@ -399,118 +425,13 @@ func (m *recoveryModel) finishOpenRun(id string, cancels bool) {
 		_ = m.continueJob(r)
 		return
 	}
+
 	_ = m.runOperatorCommand("cancel "+id, r, func(p *operatorProcess) error {
 		if err := p.jobs.Cancel(p.ctx, id, "test"); err != nil {
 			return err
 		}
 		return p.jobs.Execute(p.ctx, id)
 	})
-}
-
-// recoverNodes rebuilds the sequence's node, and its peer if that is not in service. The node that
-// is out of service goes first.
-func (m *recoveryModel) recoverNodes(r request) {
-	time.Sleep(time.Hour)
-	m.logf("-- the last rebuild --")
-	m.otherStore = nil
-	main, peer := m.nodes[0], m.nodes[1]
-	if m.layout.Kubeadm {
-		main.machine.BreakInstaller("")
-	}
-	if peer.refusesLogin() {
-		peer.repairAccess()
-	}
-	isPeerBack := peer.isServing() && peer.observeNode().isReachable
-	if !isPeerBack && main.refusesLogin() {
-		main.repairAccess()
-	}
-	if isPeerBack || peer.recoverNode(r) {
-		main.recoverNode(r)
-	}
-	m.counts["sequences"]++
-	m.checkClusterInvariants("")
-}
-
-// recoverNode sends the last rebuild, and reports whether the node is back. A rebuild that fails
-// without one of the known causes breaks a rule.
-func (m *nodeModel) recoverNode(r request) bool {
-	m.adaptToBlankDisks(&r)
-	answered, err := m.sendUntilAnswered(r)
-	if err != nil && m.peer().continueCordoningJob() {
-		answered, err = m.sendUntilAnswered(r)
-	}
-	// A job has failed at the peer meanwhile, or has ended before its last steps there.
-	if err != nil && m.index == 0 && (!m.peer().isServing() || m.peer().isBlockingDisruption(err)) {
-		if !m.peer().recoverNode(r) {
-			return false
-		}
-		answered, err = m.sendUntilAnswered(r)
-	}
-	d := answered.decisions[m.index]
-	refusal, needsConsent := errors.AsType[*ncn.ConsentError](err)
-	hasNoChoice := needsConsent && refusal.Backup != nil && len(refusal.Backup.Candidates) == 0
-	lacksNetwork := m.node == "ncn-m001" && m.machine.IsUp() && m.readNodeFile(siteNetworkFile) == ""
-	switch hasNoBackup := m.role == lifecycle.Storage && len(m.usableBackups()) == 0; {
-	case err == nil && !m.isServing():
-		m.recordViolation("stuck", "the last rebuild left %s out of service", m.node)
-	case err == nil && d.accepts(ncn.LossOSDs):
-		m.counts["last rebuilds: a storage node came back only without its OSDs"]++
-	case err == nil:
-		m.counts["last rebuilds: the node came back"]++
-	case hasNoBackup && m.hasLostBackups && hasNoChoice:
-		m.counts["stuck: the backups of a storage node have vanished"]++
-	case hasNoBackup && m.hasNewDisks:
-		m.counts["stuck: a storage node with new disks has no backup"]++
-	case hasNoBackup && d.accepts(ncn.LossOSDs) && hasNoChoice:
-		m.counts["stuck: an unreachable storage node with an image before CSM 1.5 has no backup"]++
-	case lacksNetwork && m.hasLostBackups && len(m.listBackups()) == 0:
-		m.counts["stuck: the backups of ncn-m001 have vanished, and it is missing its site network"]++
-	case lacksNetwork && m.hasNewDisks:
-		m.counts["stuck: ncn-m001 was installed on new disks without a backup, and is missing its site network"]++
-	default:
-		m.recordViolation("stuck", "the last rebuild failed")
-	}
-	return err == nil
-}
-
-// continueCordoningJob continues the job that has left the node cordoned, at its controller, and
-// reports whether the node is back. Two cordoned masters refuse each other's rebuild.
-func (m *nodeModel) continueCordoningJob() bool {
-	n, _ := m.cluster.Kubernetes().Node(m.node)
-	id, _, _ := strings.Cut(kube.CordonedBy(n), "-"+m.node)
-	r, isKnown := m.sent[id]
-	if !isKnown || m.role != lifecycle.Master {
-		return false
-	}
-	if r.at != m.at {
-		m.switchJournal()
-		defer m.switchJournal()
-	}
-	if m.readJob(id).ID == "" {
-		return false
-	}
-	m.failed[m.at] = id
-	m.continueLast()
-	return m.isServing()
-}
-
-const siteNetworkFile = "/etc/sysconfig/network/ifcfg-lan0"
-
-// adaptToBlankDisks does what docs/troubleshooting.md asks of the operator for a storage node. An
-// image in boot-images partitions disks only if it may destroy the OSDs too.
-func (m *nodeModel) adaptToBlankDisks(r *request) {
-	hasTables := false
-	m.machine.ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
-		hasTables = disks[0].Signature != ""
-		return disks
-	})
-	switch {
-	case m.role != lifecycle.Storage || hasTables || r.image.Path != "boot-images":
-	case m.machine.IsUp():
-		r.image = &ncn.ImageRef{Path: "ncn-images/ceph", Version: "0.1.110"}
-	default:
-		m.accept(&r.decisions[m.index], ncn.LossOSDs)
-	}
 }
 
 func isUnmetCondition(err error) bool {

@@ -20,9 +20,9 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// oracle knows what people have written. It reads the machine, Kubernetes and the checksums in the
-// store, and none of the marks by which package ncn tells installations and backups apart. Its
-// rules:
+// oracle tracks the data that users have written to a node. To stay independent of package ncn, it
+// reads only the machine, Kubernetes and the checksums in the store, and none of the markers that
+// identify installations and backups. A "text" is one version of a file's content. The rules are:
 //
 //   - No file is destroyed (I18): after each action, the newest text of a file is in a backup, or
 //     on a node that is not about to be erased.
@@ -87,17 +87,21 @@ func sha256Hex(text string) string {
 }
 
 func newOracle(s sequence) oracle {
-	o, role := oracle{sums: map[string]map[string]string{}}, s.role
+	role := s.role
 	if s.layout.Kubeadm { // all roles have the same paths
 		role = lifecycle.Worker
 	}
-	for i, path := range map[lifecycle.Role][]string{
+	pathsByRole := map[lifecycle.Role][]string{
 		lifecycle.Worker:  {"/root/.ssh/id_rsa", "/root/.ssh/config"},
 		lifecycle.Master:  {"/root/.config/sat/sat.toml", "/root/.config/sat/s3_secret_key"},
 		lifecycle.Storage: {"/etc/ceph/ceph.client.admin.keyring", "/etc/ceph/rgw.pem"},
-	}[role] {
+	}
+
+	o := oracle{sums: map[string]map[string]string{}}
+	for i, path := range pathsByRole[role] {
 		o.files[i] = &trackedFile{path: path, versions: []fileVersion{{}}}
 	}
+
 	if s.hasVolumes {
 		o.files[1].path = keptDir + "/log"
 	}
@@ -135,14 +139,17 @@ func (m *nodeModel) readImage() string {
 func (m *nodeModel) listBackups() (prefixes []string) {
 	objects, err := m.cluster.Backups().List(m.ctx, "ncn-backups/"+m.node+"/")
 	require.NoError(m.t, err)
+
 	for _, o := range objects {
 		prefix, isManifest := strings.CutSuffix(o.Key, "/manifest.json")
 		if !isManifest {
 			continue
 		}
-		if prefixes = append(prefixes, prefix); m.sums[prefix] != nil {
+		prefixes = append(prefixes, prefix)
+		if m.sums[prefix] != nil {
 			continue
 		}
+
 		r, err := m.cluster.Backups().Get(m.ctx, o.Key)
 		require.NoError(m.t, err)
 		var manifest backup.Manifest
@@ -188,10 +195,15 @@ func (m *nodeModel) isBeingErased() bool {
 
 const wipedMark = "/var/lib/lifecycle/wiped" // left by wipe.sh
 
+// checkNothingDestroyed requires the newest text of each file to be on the node or in a backup.
+// After an unavoidable loss, the newest saved text takes its place.
 func (m *nodeModel) checkNothingDestroyed(isUnavoidable func(fileVersion) bool) {
 	for _, f := range m.files {
 		v := f.newestVersion()
-		isOnNode := m.readNodeFile(f.path) == v.text && (v.onErasedNode || !m.isBeingErased())
+		isOnNode := m.readNodeFile(f.path) == v.text
+		if isOnNode && !v.onErasedNode {
+			isOnNode = !m.isBeingErased()
+		}
 		if isOnNode || v.hasVanished || m.isSaved(f, v) {
 			continue
 		}
@@ -200,6 +212,7 @@ func (m *nodeModel) checkNothingDestroyed(isUnavoidable func(fileVersion) bool) 
 				v.text, f.path, m.node)
 			return
 		}
+
 		m.counts["texts without a backup that an operator destroyed or gave up"]++
 		f.asked = append(f.asked, sha256Hex(v.text)) // the volumes of a storage node may bring it back
 		for !m.isSaved(f, f.newestVersion()) {
@@ -225,6 +238,7 @@ func (m *nodeModel) observeNode() nodeView {
 		isUp: m.machine.IsUp(), isReachable: err == nil && !m.refusesLogin(), isHealthy: m.isServing(),
 		generation: m.machine.Generation(),
 	}
+
 	for i, f := range m.files {
 		view.hasNewest[i] = m.isOnNode(f.path, f.newestVersion().text)
 		view.isHealthy = view.isHealthy && view.hasNewest[i]
@@ -235,6 +249,7 @@ func (m *nodeModel) observeNode() nodeView {
 			}
 		}
 	}
+
 	if view.isUp {
 		m.ran = append(m.ran, m.readImage())
 	}
@@ -254,19 +269,20 @@ func (m *nodeModel) isInCluster() bool {
 // isServing reports whether the node is in service, and is not about to be erased.
 func (m *nodeModel) isServing() bool {
 	n, _ := m.cluster.Kubernetes().Node(m.node)
-	return m.isInCluster() && !m.isBeingErased() && !n.Unschedulable &&
-		(m.role != lifecycle.Master || m.isEtcdMemberHealthy())
+	if !m.isInCluster() || m.isBeingErased() || n.Unschedulable {
+		return false
+	}
+	return m.role != lifecycle.Master || m.isEtcdMemberHealthy()
 }
 
 func (m *nodeModel) isEtcdMemberHealthy() bool {
 	members, _ := m.cluster.Etcd().Members(m.ctx)
-	return slices.ContainsFunc(
-		members,
-		func(member etcd.Member) bool { return member.Name == m.node && member.Healthy },
-	)
+	return slices.ContainsFunc(members, func(member etcd.Member) bool {
+		return member.Name == m.node && member.Healthy
+	})
 }
 
-// checkClusterInvariants reports the breaches of one invariant, or of all for "". Most invariants
+// checkClusterInvariants reports the violations of one invariant, or of all for "". Most invariants
 // hold only once the nodes are back.
 func (m *recoveryModel) checkClusterInvariants(invariant string) {
 	for _, b := range m.cluster.Check() {
@@ -280,9 +296,9 @@ func (m *recoveryModel) checkClusterInvariants(invariant string) {
 	}
 }
 
-// isTakeoverFromOtherJournal reports whether a breach of I8 is that of a post-rebuild-kube. That
-// operation ends the cordon of the node's last rebuild, and cannot tell a lost journal from one
-// that it does not see. Its own journal would keep it from running beside an open rebuild.
+// isTakeoverFromOtherJournal reports whether post-rebuild-kube has caused a violation of I8. That
+// operation removes the cordon of the node's last rebuild. It refuses to run during a rebuild in
+// its own journal, but cannot distinguish another controller's journal from a lost one.
 func (m *recoveryModel) isTakeoverFromOtherJournal(detail string) bool {
 	for id, r := range m.sent {
 		if r.op == ncn.OpPostRebuildKube && strings.HasPrefix(detail, "the run "+id+"-") {
@@ -309,9 +325,11 @@ func (m *nodeModel) checkOtherStoreUnused(before nodeView) {
 	if m.otherStore == nil {
 		return
 	}
+
 	objects, err := m.otherStore.List(m.ctx, "ncn-")
 	require.NoError(m.t, err)
-	isErased := before.isHealthy && (m.isBeingErased() || m.machine.Generation() != before.generation)
+	hasLostSystem := m.isBeingErased() || m.machine.Generation() != before.generation
+	isErased := before.isHealthy && hasLostSystem
 	if len(objects) > 0 || isErased {
 		m.recordViolation("other store used", "it has %d objects; %s is erased: %v", len(objects), m.node, isErased)
 	}
@@ -325,19 +343,23 @@ func (m *nodeModel) wasRebuiltByOtherJob(r request) bool {
 // checkLeftAloneByOldJob checks a job that erases, and the resumed run of a later operation of a
 // rebuild. Other jobs, such as a drain or a reboot, are meant for any installation.
 func (m *nodeModel) checkLeftAloneByOldJob(r request, was job.Status, before nodeView, takenDownBy string) {
-	isLaterOperation := r.op == ncn.OpReboot && r.decisions[m.index].wasErased ||
+	isRebootAfterWipe := r.op == ncn.OpReboot && r.decisions[m.index].wasErased
+	isLaterOperation := isRebootAfterWipe ||
 		r.op == ncn.OpRestore || r.op == ncn.OpPostRebuild || r.op == ncn.OpPostRebuildKube
-	isOfRebuild := r.op.Erases() || isLaterOperation && m.stateIn(was) == job.HostRunning
+	resumesLaterOperation := isLaterOperation && m.stateIn(was) == job.HostRunning
+	isOfRebuild := r.op.Erases() || resumesLaterOperation
 	isOld := m.wasRebuiltByOtherJob(r) && r.decisions[m.index].generation != before.generation
 	if !isOfRebuild || !isOld || !before.isHealthy || !slices.Contains(r.hosts, m.node) {
 		return
 	}
+
 	m.counts["commands of an old job on a healthy node that another job has rebuilt"]++
 	if takenDownBy != "" || !m.isServing() {
 		m.recordViolation("healthy node taken down", "%s, in step %q", m.node, takenDownBy)
 	}
 }
 
+// checkCommand applies the rules of the oracle to the node after a command.
 func (m *nodeModel) checkCommand(r request, before nodeView, succeeded, wasRefused bool) {
 	d := r.decisions[m.index]
 	hasConsent := d.unreachable && d.generation == before.generation
@@ -347,41 +369,40 @@ func (m *nodeModel) checkCommand(r request, before nodeView, succeeded, wasRefus
 			m.counts["commands with consent for an unreachable node that has served since"]++
 		}
 	}
-	m.checkUnsavedFiles(d, hasConsent && !before.isReachable)
+	wasDeadWithConsent := hasConsent && !before.isReachable
+
+	m.checkUnsavedFiles(d, wasDeadWithConsent)
 	m.checkVolumes(d, succeeded && r.isReinstall())
 	m.checkNothingDestroyed(func(v fileVersion) bool {
-		return !before.isReachable && hasConsent || !before.isUp && v.onErasedNode || v.isGivenUp && d.backup == ""
+		wasWrittenTooLate := !before.isUp && v.onErasedNode
+		wasGivenUpEarlier := v.isGivenUp && d.backup == ""
+		return wasDeadWithConsent || wasWrittenTooLate || wasGivenUpEarlier
 	})
-	returnsFiles := succeeded && (r.isReinstall() || r.op == ncn.OpRestore)
+
+	restoresFiles := r.isReinstall() || r.op == ncn.OpRestore
+	restoresLatest := r.op == ncn.OpRestore && d.backup == "" && slices.Contains(r.hosts, m.node)
+	hasUsedConsent := wasDeadWithConsent && m.machine.Generation() != before.generation
+	// The volumes of a storage node outlast an installation. A second attempt may erase them.
+	retryMayErase := hasUsedConsent && m.role == lifecycle.Storage && !succeeded
 	for i, f := range m.files {
-		isRestore := r.op == ncn.OpRestore && d.backup == "" && slices.Contains(r.hosts, m.node)
-		// The volumes of a storage node outlast an installation. A second attempt may erase them.
-		hasUsedConsent := hasConsent && !before.isReachable && m.machine.Generation() != before.generation
-		if isRestore || hasUsedConsent && m.role == lifecycle.Storage && !succeeded {
+		if restoresLatest || retryMayErase {
 			f.asked = append(f.asked, before.saved[i])
 		}
-		switch got, want := m.readNodeFile(f.path), f.newestVersion().text; {
-		case got == want, m.isBeingErased() && !returnsFiles:
-		case (want == "" || slices.Contains(f.asked, sha256Hex(got))) && (got != "" || returnsFiles):
-			f.versions = append(f.versions, fileVersion{text: got})
-		case returnsFiles:
-			m.recordViolation("wrong files", "%s of %s has %q, want %q", f.path, m.node, got, want)
+		m.checkFileContent(f, succeeded && restoresFiles)
+
+		newest := &f.versions[len(f.versions)-1]
+		if d.backup != "" && !wasRefused && d.chosen[i] != sha256Hex(newest.text) {
+			newest.isGivenUp = true
 		}
-		if last := len(f.versions) - 1; d.backup != "" && !wasRefused &&
-			d.chosen[i] != sha256Hex(f.newestVersion().text) {
-			f.versions[last].isGivenUp = true
-		}
-		if returnsFiles {
-			f.asked = nil
-		}
-		switch v := &f.versions[len(f.versions)-1]; {
-		case m.isOnNode(f.path, v.text):
-			v.isPending = false
-			v.hasVanished = false
+		switch {
+		case m.isOnNode(f.path, newest.text):
+			newest.isPending = false
+			newest.hasVanished = false
 		case before.hasNewest[i]:
-			v.isPending = true
+			newest.isPending = true
 		}
 	}
+
 	if succeeded && r.isReinstall() {
 		m.counts[string(r.op)+"s that succeeded"]++
 		m.rebuiltBy = append(m.rebuiltBy, r.id)
@@ -389,18 +410,44 @@ func (m *nodeModel) checkCommand(r request, before nodeView, succeeded, wasRefus
 	}
 }
 
+// checkFileContent requires a restored file to have its newest text, or one that the operator has
+// asked for, which then becomes the newest.
+func (m *nodeModel) checkFileContent(f *trackedFile, wasRestored bool) {
+	got, want := m.readNodeFile(f.path), f.newestVersion().text
+	isAcceptable := want == "" || slices.Contains(f.asked, sha256Hex(got))
+	awaitsRestore := got == "" && !wasRestored
+
+	switch {
+	case got == want, m.isBeingErased() && !wasRestored:
+	case isAcceptable && !awaitsRestore:
+		f.versions = append(f.versions, fileVersion{text: got})
+	case wasRestored:
+		m.recordViolation("wrong files", "%s of %s has %q, want %q", f.path, m.node, got, want)
+	}
+
+	if wasRestored {
+		f.asked = nil
+	}
+}
+
 func (m *nodeModel) checkInService(r request) {
 	masters, storage := m.cluster.FailureTolerance()
-	if !m.isServing() || m.peer().isServing() && (masters != 1 || storage != 1) {
+	isRedundant := masters == 1 && storage == 1
+	lacksRedundancy := m.peer().isServing() && !isRedundant
+	if !m.isServing() || lacksRedundancy {
 		m.recordViolation("not in service", "up: %v, about to be erased: %v, etcd tolerates %d failures, Ceph %d",
 			m.machine.IsUp(), m.isBeingErased(), masters, storage)
 	}
+
 	image := m.readImage()
 	hasRun := slices.ContainsFunc(m.ran, func(earlier string) bool { return strings.Contains(earlier, image) })
-	if r.image != nil && !strings.Contains(image, r.image.Version) || r.op == ncn.OpRollback && !hasRun {
+	lacksRequestedImage := r.image != nil && !strings.Contains(image, r.image.Version)
+	isBadRollback := r.op == ncn.OpRollback && !hasRun
+	if lacksRequestedImage || isBadRollback {
 		m.recordViolation("wrong image", "the node runs %s", image)
 	}
 	m.ran = append(m.ran, image)
+
 	if m.role == lifecycle.Storage {
 		return
 	}
@@ -408,6 +455,7 @@ func (m *nodeModel) checkInService(r request) {
 	if !ok || n.Unschedulable {
 		m.recordViolation("not in service", "in Kubernetes: %v, cordoned: %v", ok, n.Unschedulable)
 	}
+
 	taint := ""
 	if i := slices.IndexFunc(n.Taints, func(t kube.Taint) bool { return t.Key == siteKey }); i >= 0 {
 		taint = n.Taints[i].Value
@@ -418,8 +466,8 @@ func (m *nodeModel) checkInService(r request) {
 	}
 }
 
-// chooseBackup is an operator who looks into the candidates, and takes the first with the most of
-// the newest texts. With a guess, the operator takes any.
+// chooseBackup simulates an operator who inspects the candidates, and takes the first that has the
+// most up-to-date files. If guess is not 0, it selects the candidate instead.
 func (m *nodeModel) chooseBackup(candidates []string, guess int) (choice string, sums [2]string) {
 	sumIn := func(choice string, f *trackedFile) string {
 		if choice == ncn.CurrentFiles {
@@ -436,13 +484,15 @@ func (m *nodeModel) chooseBackup(candidates []string, guess int) (choice string,
 		return n
 	}
 	byScore := func(a, b string) int { return score(a) - score(b) }
+
 	all := m.usableBackups()
 	choice = slices.MaxFunc(candidates, byScore)
-	if best := slices.MaxFunc(append(all, choice), byScore); score(best) == len(m.files) &&
-		score(choice) < score(best) {
+	best := slices.MaxFunc(append(all, choice), byScore)
+	if score(best) == len(m.files) && score(choice) < score(best) {
 		m.recordViolation("right backup not offered", "%s has the newest files, and the candidates are %q",
 			best, candidates)
 	}
+
 	if guess > 0 {
 		choice = candidates[guess%len(candidates)]
 	}

@@ -37,11 +37,11 @@ type fault struct {
 
 // operatorProcess is one command of the operator.
 type operatorProcess struct {
-	w    *recoveryModel
-	ctx  context.Context
-	site *ncn.Site
-	jobs *job.Service
-	kill func()
+	model *recoveryModel
+	ctx   context.Context
+	site  *ncn.Site
+	jobs  *job.Service
+	kill  func()
 
 	mu     sync.Mutex
 	fault  fault
@@ -50,7 +50,7 @@ type operatorProcess struct {
 	step   string // that the fault hits
 	fired  bool
 	dead   bool
-	lowest int // tolerance of etcd and Ceph
+	lowest int // failure tolerance of etcd and Ceph; negative if one has lost its quorum
 
 	isBack    map[string]bool   // by node: the run has seen the node back in service, or has completed a restore
 	isIdle    map[string]bool   // by node: the plan leaves the node alone
@@ -76,20 +76,25 @@ func (p *operatorProcess) handleEvent(e lifecycle.Event) {
 	if e.Step == "" || e.Operation == string(ncn.OpUnlock) {
 		return
 	}
+
 	if p.first == "" {
 		p.job, p.first = e.Job, e.Node
 	}
 	if p.step == "" && p.isFaultDue(e) {
 		p.step = e.Step
 	}
+
 	hasEnded := e.Type == lifecycle.EventResult
 	if e.Step == "boot-script" && e.Type == lifecycle.EventWait && strings.Contains(e.Detail, "by hand") {
 		p.restartByHand(e.Node)
 	}
 	isHealthy := e.Step == "check-healthy" && e.Outcome == lifecycle.OutcomeDone
 	isRestored := e.Operation == string(ncn.OpRestore) && e.Index == e.Total && e.Outcome != lifecycle.OutcomeFailed
-	p.isBack[e.Node] = p.isBack[e.Node] || hasEnded && (isHealthy || isRestored)
+	if isHealthy || isRestored {
+		p.isBack[e.Node] = p.isBack[e.Node] || hasEnded
+	}
 	p.isIdle[e.Node] = p.isIdle[e.Node] || e.Step == "idle"
+
 	switch {
 	case e.Step != p.step || p.fired:
 	case p.fault.kind == killBefore, p.fault.kind == killWithin && hasEnded:
@@ -102,16 +107,17 @@ func (p *operatorProcess) handleEvent(e lifecycle.Event) {
 	}
 }
 
-// restartByHand is the operator who is asked to restart a node without a BMC.
+// restartByHand simulates the operator who is asked to restart a node without a BMC.
 func (p *operatorProcess) restartByHand(node string) {
 	if p.restarted[node] {
 		return
 	}
 	p.restarted[node] = true
+
 	for i, action := range []power.Action{power.ActionOff, power.ActionOn} {
 		time.AfterFunc(time.Duration(i+1)*7*time.Second, func() {
 			// This fails after the command's end.
-			_ = p.w.cluster.Power().Do(fakes.AllowUnsafe(p.ctx), p.w.findNode(node).bmc(), action)
+			_ = p.model.cluster.Power().Do(fakes.AllowUnsafe(p.ctx), p.model.findNode(node).bmc(), action)
 		})
 	}
 }
@@ -119,11 +125,14 @@ func (p *operatorProcess) restartByHand(node string) {
 func (p *operatorProcess) beforeCall(c fakes.Call) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.dead || p.fault.kind == refuse && p.step != "" && c.By.Step == p.step {
+
+	isRefused := p.fault.kind == refuse && p.step != "" && c.By.Step == p.step
+	if p.dead || isRefused {
 		p.fired = true
 		return errInjected
 	}
-	for _, n := range p.w.nodes {
+
+	for _, n := range p.model.nodes {
 		if c.Op == fakes.Exec && c.Host == n.node && n.refusesLogin() {
 			return lifecycle.Unauthenticated.Errorf("%s refuses the login", n.node)
 		}
@@ -135,14 +144,16 @@ func (p *operatorProcess) afterCall(c fakes.Call) error {
 	if !c.Writes && c.Op != fakes.PowerState {
 		return nil
 	}
-	masters, storage := p.w.cluster.FailureTolerance()
-	n, _ := p.w.cluster.Kubernetes().Node(c.By.Target)
+
+	masters, storage := p.model.cluster.FailureTolerance()
+	n, _ := p.model.cluster.Kubernetes().Node(c.By.Target)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.lowest = min(p.lowest, masters, storage)
 	if takesDown := n.Unschedulable || c.Op == fakes.PowerSet; takesDown && p.takenDown[c.By.Target] == "" {
 		p.takenDown[c.By.Target] = c.By.Step
 	}
+
 	switch {
 	case !c.Writes || p.step == "" || c.By.Step != p.step || p.fired:
 	case p.fault.kind == killWithin:
@@ -160,20 +171,25 @@ func (m *recoveryModel) newProcess(ctx context.Context, kill func(), r request) 
 	name := m.newName("process")
 	controller := m.audit.journals[m.at].Process(name)
 	p := &operatorProcess{
-		w: m, ctx: ctx, site: m.cluster.Site(), fault: r.fault, kill: func() { controller.Kill(); kill() },
+		model: m, ctx: ctx, site: m.cluster.Site(), fault: r.fault, kill: func() { controller.Kill(); kill() },
 		isBack: map[string]bool{}, isIdle: map[string]bool{}, takenDown: map[string]string{},
 		restarted: map[string]bool{},
 	}
+
 	site := p.site
-	site.Journal, site.Observer, site.Retention, site.PollInterval = controller, p.handleEvent, m.retain, time.Minute
+	site.Journal = controller
+	site.Observer = p.handleEvent
+	site.Retention = m.retain
+	site.PollInterval = time.Minute
 	var ids atomic.Int32
 	site.NewID = func() string {
 		if m.readJob(r.id).ID == "" {
 			return r.id
 		}
-		return fmt.Sprint(name, "-", ids.Add(1)) // an entry heals by a job of its own
+		return fmt.Sprint(name, "-", ids.Add(1)) // a separate job releases a lock automatically
 	}
 	site.Timeouts.Boot = r.bootTimeout
+
 	if m.layout.Kubeadm {
 		site.Installer = m.cluster.Netboot(m.audit.journals[m.at])
 	}
@@ -186,6 +202,7 @@ func (m *recoveryModel) newProcess(ctx context.Context, kill func(), r request) 
 	if m.otherStore != nil {
 		site.Backups = m.otherStore
 	}
+
 	p.jobs = job.New(controller, ncn.Kind(site)).With(lifecycle.WithObserver(p.handleEvent))
 	return p
 }
@@ -213,6 +230,7 @@ func (m *recoveryModel) runOperatorCommand(what string, r request, do func(*oper
 	p := m.newProcess(ctx, cancel, r)
 	was := m.readJob(r.id)
 	before := [2]nodeView{m.nodes[0].observeNode(), m.nodes[1].observeNode()}
+
 	m.cluster.OnCall(p.beforeCall, p.afterCall)
 	err := do(p)
 	m.cluster.OnCall(nil, nil)
@@ -223,11 +241,29 @@ func (m *recoveryModel) runOperatorCommand(what string, r request, do func(*oper
 	if p.dead && p.step == "admit" {
 		time.Sleep(time.Minute) // the installer that it has admitted erases the disks
 	}
+
 	if p.job != "" && p.job != r.id { // a single-node operation continues with an equal job that is open
-		r.id, what = p.job, what+", as "+p.job
+		r.id = p.job
+		what += ", as " + p.job
 		r.decisions = m.sent[r.id].decisions
 	}
 
+	m.logCommand(what, p, err)
+
+	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		m.recordViolation("stuck", "the command did not end within three days")
+	}
+	if p.lowest < 0 {
+		m.recordViolation("quorum lost", "etcd or Ceph had too few nodes")
+	}
+	m.checkClusterInvariants("I21")
+	m.checkNodes(p, r, was, before)
+
+	time.Sleep(time.Minute)
+	return err
+}
+
+func (m *recoveryModel) logCommand(what string, p *operatorProcess, err error) {
 	if p.fired {
 		what += fmt.Sprintf(", %s %s", p.fault.kind, p.step)
 		m.counts["faults: "+string(p.fault.kind)+" a step"]++
@@ -236,15 +272,13 @@ func (m *recoveryModel) runOperatorCommand(what string, r request, do func(*oper
 	if p.dead && err != nil { // the text depends on which goroutine notices the kill first
 		result = "no result"
 	}
+
 	m.logf("%s: %s", what, result)
 	m.counts["commands"]++
-	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		m.recordViolation("stuck", "the command did not end within three days")
-	}
-	if p.lowest < 0 {
-		m.recordViolation("quorum lost", "etcd or Ceph had too few nodes")
-	}
-	m.checkClusterInvariants("I21")
+}
+
+// checkNodes applies the oracle to both nodes. was and before are the state before the command.
+func (m *recoveryModel) checkNodes(p *operatorProcess, r request, was job.Status, before [2]nodeView) {
 	now := m.readJob(r.id)
 	for i, n := range m.nodes {
 		state := n.stateIn(now)
@@ -252,14 +286,14 @@ func (m *recoveryModel) runOperatorCommand(what string, r request, do func(*oper
 		n.checkOtherStoreUnused(before[i])
 		n.checkLeftAloneByOldJob(r, was, before[i], p.takenDown[n.node])
 		succeeded := isDoneNow && !n.finishedJobs[r.id] && !p.isIdle[n.node]
-		n.checkCommand(r, before[i], succeeded, state == job.HostRefused || state == job.HostWaiting)
-		if p.isBack[n.node] && p.dead { // its resume tells of an earlier success
+		wasRefused := state == job.HostRefused || state == job.HostWaiting
+		n.checkCommand(r, before[i], succeeded, wasRefused)
+
+		if p.isBack[n.node] && p.dead { // resuming the job will only report this earlier success
 			n.finishedJobs[r.id] = true
 		}
 		if p.isIdle[n.node] {
 			m.counts["nodes that a rollback left alone"]++
 		}
 	}
-	time.Sleep(time.Minute)
-	return err
 }

@@ -32,16 +32,18 @@ func (s *sequence) addUnsavedFiles() {
 // writeUnsavedFile also writes to nodes that are drained or partially rebuilt, as a service of the
 // host would.
 func writeUnsavedFile(location, dir string) action {
-	return func(w *nodeModel) {
-		if !w.machine.IsUp() {
+	return func(m *nodeModel) {
+		if !m.machine.IsUp() {
 			return
 		}
-		f := unsavedFile{location: location, path: location + dir + w.newName("file"), olderBackups: w.listBackups()}
-		w.logf("%s: write %s", w.node, f.path)
-		w.counts["unsaved files"]++
-		w.unsaved = append(w.unsaved, f)
+
+		f := unsavedFile{location: location, path: location + dir + m.newName("file"), olderBackups: m.listBackups()}
+		m.logf("%s: write %s", m.node, f.path)
+		m.counts["unsaved files"]++
+		m.unsaved = append(m.unsaved, f)
+
 		file := fakes.File{Mode: 0o600, Data: []byte("rows"), ModTime: time.Now()}
-		require.NoError(w.t, w.machine.PutFile(f.path, file))
+		require.NoError(m.t, m.machine.PutFile(f.path, file))
 	}
 }
 

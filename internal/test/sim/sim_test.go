@@ -37,12 +37,12 @@ var (
 	upgrades = flag.Int("sim.upgrades", 0, "how many seeds TestUpgrades runs, from -sim.seed on")
 	replays  = flag.Int("sim.replays", 0, "how many seeds TestReplay runs twice")
 	kinds    = flag.String("sim.faults", "",
-		"the kinds of faults that may befall TestSeeds, separated by commas; empty means all")
-	story = flag.Bool("sim.story", false, "tell what happened, even when nothing broke")
+		"the kinds of faults that TestSeeds injects, separated by commas; empty means all")
+	alwaysReport = flag.Bool("sim.story", false, "print the report of each run, even without a violation")
 )
 
-// workerScenario is what a seed stands for: a few workers, rebuilt, rebooted or power-cycled, and
-// faults.
+// workerScenario draws a scenario for TestSeeds: a few workers are rebuilt, rebooted or
+// power-cycled, with faults.
 func workerScenario(seed uint64) sim.Config {
 	rng := rand.New(rand.NewPCG(seed, 1))
 	workers := 1 + rng.IntN(3)
@@ -52,6 +52,7 @@ func workerScenario(seed uint64) sim.Config {
 	cfg := sim.Config{
 		Seed: seed, Layout: fakes.Layout{Release: fakes.CSM12, Workers: workers}, MaxFaults: 1 + rng.IntN(6),
 	}
+
 	width := 1 + rng.IntN(workers)
 	image := ncn.Spec{Image: &ncn.ImageRef{Path: "ncn-images/k8s", Version: "0.1.110"}}
 	switch rng.IntN(8) {
@@ -60,21 +61,23 @@ func workerScenario(seed uint64) sim.Config {
 	case 1:
 		cfg.Work = sim.Rebuilds(width, ncn.Spec{})
 	case 2:
-		cfg.RecoveryTimeout = 2 * rollout.DefaultDisruptionDeadline // a rollout may wait that long for a node that is down
+		// A rollout may wait until this deadline for a node that is down.
+		cfg.RecoveryTimeout = 2 * rollout.DefaultDisruptionDeadline
 		cfg.Work = sim.Rollout(rollout.Policy{
 			MaxConcurrent: width, Budget: rollout.Budget{Total: rollout.IntOrPercent{Count: workers}},
 		}, image)
 	default:
 		cfg.Work = sim.Rebuilds(width, image)
 	}
+
 	variety := rng.Uint64()
-	cfg.Prepare = func(w *fakes.Cluster) { varyNodes(w, rand.New(rand.NewPCG(variety, 2))) }
+	cfg.Prepare = func(cluster *fakes.Cluster) { varyNodes(cluster, rand.New(rand.NewPCG(variety, 2))) }
 	return cfg
 }
 
-// varyNodes makes nodes that are not all alike.
-func varyNodes(w *fakes.Cluster, rng *rand.Rand) {
-	for _, m := range w.Machines() {
+// varyNodes gives some of the nodes unusual disks.
+func varyNodes(cluster *fakes.Cluster, rng *rand.Rand) {
+	for _, m := range cluster.Machines() {
 		switch rng.IntN(7) {
 		case 6:
 			if rng.IntN(4) == 0 {
@@ -86,20 +89,23 @@ func varyNodes(w *fakes.Cluster, rng *rand.Rand) {
 			sim.AddDisk(m, "")
 		case 2: // a file system right on the data disk
 			m.ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
-				disks[2].Children, disks[2].Signature, disks[2].Label = nil, "xfs", "CONLIB"
+				disks[2].Children = nil
+				disks[2].Signature = "xfs"
+				disks[2].Label = "CONLIB"
 				return disks
 			})
 		}
 	}
 }
 
-// powerOperationsWork is what is done to nodes without a run: each is cycled and reset a few times.
+// powerOperationsWork power-cycles and resets each node a few times, without a journal.
 func powerOperationsWork(width int) sim.Work {
 	return func(ctx context.Context, p *sim.Process) error {
 		var hosts []string
 		for _, m := range p.Cluster.Machines() {
 			hosts = append(hosts, m.Name())
 		}
+
 		return p.ForEachHost(ctx, hosts, width, func(ctx context.Context, host string) error {
 			ctx = fakes.AllowUnsafe(ctx) // the nodes are not drained
 			bmc := power.BMC{Host: p.Cluster.Machine(host).BMC()}
@@ -129,12 +135,11 @@ func sendPowerCommand(ctx context.Context, ctl power.Controller, bmc power.BMC, 
 	return power.Fallback(ctl, ctl).Do(ctx, bmc, a)
 }
 
-// runInParallel calls f with every number below n, on all processors, and stops early when stop
-// says so.
+// runInParallel calls f with every number below n, in one parallel subtest per processor.
 func runInParallel(t *testing.T, n int, f func(t *testing.T, i int)) {
 	var next atomic.Int64
-	for w := range runtime.GOMAXPROCS(0) {
-		t.Run(fmt.Sprint(w), func(t *testing.T) {
+	for worker := range runtime.GOMAXPROCS(0) {
+		t.Run(fmt.Sprint(worker), func(t *testing.T) {
 			t.Parallel()
 			for i := int(next.Add(1)) - 1; i < n; i = int(next.Add(1)) - 1 {
 				f(t, i)
@@ -158,6 +163,7 @@ func TestSeeds(t *testing.T) {
 			n = 1
 		}
 	}
+
 	var older, list []uint64
 	if *seed == "" {
 		older = readRegressionSeeds(t, "seeds.txt")
@@ -166,10 +172,11 @@ func TestSeeds(t *testing.T) {
 	for i := range n {
 		list = append(list, first+uint64(i))
 	}
+
 	runSeeds(t, list, len(older), workerScenario)
 }
 
-// fleetScenario is what a seed stands for in TestFleets: 5 to 20 workers, rebuilt by a rollout.
+// fleetScenario draws a scenario for TestFleets: a rollout rebuilds 5 to 20 workers.
 func fleetScenario(seed uint64) sim.Config {
 	rng := rand.New(rand.NewPCG(seed, 3))
 	workers := 5 + rng.IntN(16)
@@ -182,53 +189,44 @@ func fleetScenario(seed uint64) sim.Config {
 	case 1:
 		policy.Waves = rollout.Waves{Size: rollout.IntOrPercent{Count: 2}, Soak: lifecycle.Duration(time.Minute)}
 	}
+
+	spec := ncn.Spec{Image: &ncn.ImageRef{Path: "ncn-images/k8s", Version: "0.1.110"}}
 	return sim.Config{
 		Seed:            seed,
 		Layout:          fakes.Layout{Release: fakes.CSM12, Workers: workers},
 		MaxFaults:       1 + rng.IntN(8),
 		RecoveryTimeout: 2 * rollout.DefaultDisruptionDeadline,
-		Work: sim.Rollout(
-			policy,
-			ncn.Spec{Image: &ncn.ImageRef{Path: "ncn-images/k8s", Version: "0.1.110"}},
-		),
+		Work:            sim.Rollout(policy, spec),
 	}
 }
 
 // No rollout of 5 to 20 nodes breaks an invariant, and every run comes to an end.
 func TestFleets(t *testing.T) {
-	first := uint64(1)
-	if n, err := strconv.ParseUint(*seed, 10, 64); err == nil {
-		first = n
-	}
-	var list []uint64
+	var older []uint64
 	if *seed == "" {
-		list = readRegressionSeeds(t, "fleets.txt")
+		older = readRegressionSeeds(t, "fleets.txt")
 	}
-	n := *fleets
-	if *seed != "" && !isFlagSet("sim.fleets") {
-		n = 1
-	}
-	for i := range n {
-		list = append(list, first+uint64(i))
-	}
-	runSeeds(t, list, len(list)-n, fleetScenario)
+
+	runSeeds(t, slices.Concat(older, selectSeeds("sim.fleets", *fleets)), len(older), fleetScenario)
 }
 
-// upgradeScenario is what a seed stands for in TestUpgrades: a whole cluster is upgraded. Two of
-// three seeds only stop controllers.
+// upgradeScenario draws a scenario for TestUpgrades: a whole cluster is upgraded. In two of three
+// seeds, the faults only stop controllers.
 func upgradeScenario(seed uint64) sim.Config {
 	rng := rand.New(rand.NewPCG(seed, 5))
 	cfg := sim.Config{
-		Seed: seed, Layout: fakes.Layout{
-			Release: fakes.CSM12, Masters: 3, Workers: 1 + rng.IntN(3), Storage: 3 * rng.IntN(2),
-		}, MaxFaults: 1 + rng.IntN(6),
+		Seed:      seed,
+		Layout:    fakes.Layout{Release: fakes.CSM12, Masters: 3, Workers: 1 + rng.IntN(3), Storage: 3 * rng.IntN(2)},
+		MaxFaults: 1 + rng.IntN(6),
 	}
+
 	spec := ncn.Spec{Image: &ncn.ImageRef{Path: "ncn-images/k8s", Version: "0.1.110"}}
 	spec.Policy = rollout.Policy{MaxConcurrent: 1 + rng.IntN(2), DisruptionDeadline: lifecycle.Duration(time.Hour)}
 	if cfg.Layout.Storage > 0 {
 		spec.StorageImage = &ncn.ImageRef{Path: "ncn-images/ceph", Version: "0.1.113"}
 	}
 	cfg.Work = sim.Upgrade(spec)
+
 	if rng.IntN(3) > 0 {
 		cfg.Faults = []sim.Kind{
 			sim.Crash, sim.CrashAfter, sim.JournalFull, sim.JournalLost, sim.JournalRead, sim.AcquireHeld,
@@ -240,25 +238,31 @@ func upgradeScenario(seed uint64) sim.Config {
 
 // No upgrade breaks an invariant, and each comes to an end.
 func TestUpgrades(t *testing.T) {
+	runSeeds(t, selectSeeds("sim.upgrades", *upgrades), 0, upgradeScenario)
+}
+
+// selectSeeds returns count seeds, starting at -sim.seed. If -sim.seed is set and countFlag is not,
+// it returns only one.
+func selectSeeds(countFlag string, count int) []uint64 {
 	first := uint64(1)
 	if n, err := strconv.ParseUint(*seed, 10, 64); err == nil {
 		first = n
 	}
-	n := *upgrades
-	if *seed != "" && !isFlagSet("sim.upgrades") {
-		n = 1
+	if *seed != "" && !isFlagSet(countFlag) {
+		count = 1
 	}
+
 	var list []uint64
-	for i := range n {
+	for i := range count {
 		list = append(list, first+uint64(i))
 	}
-	runSeeds(t, list, 0, upgradeScenario)
+	return list
 }
 
 // runSeeds runs the seeds. The first older seeds of the list predate the extra kinds of faults, and
 // get none of those.
 func runSeeds(t *testing.T, list []uint64, older int, scenario func(uint64) sim.Config) {
-	var sum seedStats
+	var stats seedStats
 	start := time.Now()
 	t.Run("all", func(t *testing.T) {
 		runInParallel(t, len(list), func(t *testing.T, i int) {
@@ -272,16 +276,17 @@ func runSeeds(t *testing.T, list []uint64, older int, scenario func(uint64) sim.
 					cfg.Faults = append(cfg.Faults, sim.Kind(kind))
 				}
 			}
+
 			r := sim.Check(t, cfg)
-			if *story {
+			if *alwaysReport {
 				t.Log(r.Report())
 			}
-			if n := sum.addResult(r); n%1000 == 0 {
-				t.Logf("so far: %s", &sum)
+			if n := stats.addResult(r); n%1000 == 0 {
+				t.Logf("so far: %s", &stats)
 			}
 		})
 	})
-	t.Logf("%s; %v", &sum, time.Since(start).Round(time.Millisecond))
+	t.Logf("%s; %v", &stats, time.Since(start).Round(time.Millisecond))
 }
 
 // seedStats sums up the results of many runs.
@@ -294,7 +299,7 @@ type seedStats struct {
 	ends   map[lifecycle.State]int
 }
 
-// addResult returns how many runs there were.
+// addResult adds a run, and returns the number of runs so far.
 func (s *seedStats) addResult(r sim.Result) int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -304,6 +309,7 @@ func (s *seedStats) addResult(r sim.Result) int {
 			s.faults[kind] = 0
 		}
 	}
+
 	s.runs++
 	s.calls += r.Steps
 	if len(r.Violations) > 0 {
@@ -324,10 +330,11 @@ func (s *seedStats) String() string {
 	return fmt.Sprintf("%d seeds, %d calls, %d broken; faults %v; ends %v", s.runs, s.calls, s.broken, s.faults, s.ends)
 }
 
-// readRegressionSeeds returns the seeds that failed once.
+// readRegressionSeeds returns the seeds that have found bugs in the past.
 func readRegressionSeeds(t *testing.T, file string) []uint64 {
 	data, err := os.ReadFile("testdata/" + file)
 	require.NoError(t, err)
+
 	var list []uint64
 	for line := range strings.Lines(string(data)) {
 		line, _, _ = strings.Cut(line, "#")
@@ -361,11 +368,12 @@ func isFlagSet(name string) bool {
 // The same seed gives the same run, to the last call and its time.
 func TestReplay(t *testing.T) {
 	runInParallel(t, *replays, func(t *testing.T, i int) {
-		of := workerScenario
+		scenario := workerScenario
 		if i%20 == 19 {
-			of = upgradeScenario
+			scenario = upgradeScenario
 		}
-		a, b := sim.Run(t, of(uint64(i))), sim.Run(t, of(uint64(i)))
+
+		a, b := sim.Run(t, scenario(uint64(i))), sim.Run(t, scenario(uint64(i)))
 		if a.Hash != b.Hash {
 			t.Errorf("seed %d: %s", i, firstDifference(a, b))
 		}
@@ -378,6 +386,6 @@ func firstDifference(a, b sim.Result) string {
 			return fmt.Sprintf("the runs differ from\n%v\n%v", a.Trace[i], b.Trace[i])
 		}
 	}
-	return fmt.Sprintf("%d and %d calls, ends %v and %v, breaches %v and %v", len(a.Trace), len(b.Trace), a.Runs,
+	return fmt.Sprintf("%d and %d calls, ends %v and %v, violations %v and %v", len(a.Trace), len(b.Trace), a.Runs,
 		b.Runs, a.Violations, b.Violations)
 }

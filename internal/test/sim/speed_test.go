@@ -22,6 +22,7 @@ func TestSpeed(t *testing.T) {
 	if isFlagSet("sim.seeds") {
 		n = *seeds
 	}
+
 	start := time.Now()
 	calls := 0
 	for i := range n {
@@ -36,6 +37,7 @@ func TestSpeed(t *testing.T) {
 		}
 		calls += r.Steps
 	}
+
 	took := time.Since(start)
 	t.Logf("%d rebuilds, %d calls in %v: %.0f rebuilds a second", n, calls, took.Round(time.Millisecond),
 		float64(n)/took.Seconds())
