@@ -27,7 +27,7 @@ mutants random-faults concurrent-callers: export GOGC ?= 400
 
 mutants: ## Put known bugs back, and check that the tests catch them
 	$(WITH_TEMP_DIR) && overlay=$$(bash mutant/overlay.sh "$$dir") && \
-		$(GO_TEST) -overlay "$$overlay" -tags mutant -run 'Mutant|Museum|EveryBug' \
+		$(GO_TEST) -overlay "$$overlay" -tags mutant -run Mutant \
 		./mutant ./sim ../scheduler $(ROOT)/journal $(ROOT)/examples/internal/crowdtest
 
 random-faults: ## Rebuilds and upgrades with random faults (SEEDS=1000)

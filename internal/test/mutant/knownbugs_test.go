@@ -19,7 +19,6 @@ import (
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/blockdev"
-	"github.com/ncnkit/lifecycle/fakes/memkube"
 	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
 	"github.com/ncnkit/lifecycle/internal/test/mutant"
 	"github.com/ncnkit/lifecycle/job"
@@ -35,147 +34,207 @@ const (
 	jobID = "job"
 )
 
-// knownBug is one known bug: where it was seen, what it breaks, and a scene in which it does.
+// knownBug describes a patch in the directory bugs.
 type knownBug struct {
-	name      string
-	source    string
-	invariant string
-	scene     func(*testing.T, *fakes.Cluster)
+	name      string // of the patch
+	source    string // where the bug was seen
+	invariant string // that the scenario violates, but only with the bug
+	scenario  func(*testing.T, *fakes.Cluster)
 }
 
 var knownBugs = []knownBug{
 	{
-		"record-before-do", "docs-csm ncn-rebuild-master-nodes.sh records INSTALL_DOCS_NEW_MASTER before the copy",
-		"I14", runPlainRebuild,
+		name:      "record-before-do",
+		source:    "docs-csm ncn-rebuild-master-nodes.sh records INSTALL_DOCS_NEW_MASTER before the copy",
+		invariant: "I14",
+		scenario:  runPlainRebuild,
 	},
-	{"no-readback", "hms-bss loses concurrent updates, and returns 200 to each (CASMTRIAGE-6537)", "I7",
-		func(t *testing.T, w *fakes.Cluster) {
-			w.Ignore(fakes.BSSPatch.On(node).After(2).Times(2))
-			runPlainRebuild(t, w)
-		}},
-	{"delete-then-set", "docs-csm drain-worker.yaml deletes metal.no-wipe, then sets it", "I7", runPlainRebuild},
-	{"drop-finally", "cray-nls: killed between no-wipe=0 and no-wipe=1 leaves a node that erases itself", "I7",
-		func(t *testing.T, w *fakes.Cluster) {
-			w.Ignore(fakes.PowerSet.On(node).Times(100))
-			runPlainRebuild(t, w)
-		}},
-	{"retry-unknown", "bmclib repeats a failed power cycle by the next protocol, and it is executed twice", "I9",
-		func(t *testing.T, w *fakes.Cluster) {
-			w.LoseReply(fakes.PowerSet.On(node))
-			ctl := power.Fallback(w.Power(), w.Power())
-			_ = ctl.Do(fakes.AllowUnsafe(t.Context()), power.BMC{Host: w.Machine(node).BMC()}, power.ActionCycle)
-		}},
 	{
-		"power-done-on-accept", "docs-csm: off, sleep 20, on; an off that the BMC ignored makes on a no-op", "I9",
-		runPlainRebuild,
+		name:      "no-readback",
+		source:    "hms-bss loses concurrent updates, and returns 200 to each (CASMTRIAGE-6537)",
+		invariant: "I7",
+		scenario: func(t *testing.T, cluster *fakes.Cluster) {
+			cluster.Ignore(fakes.BSSPatch.On(node).After(2).Times(2))
+			runPlainRebuild(t, cluster)
+		},
 	},
-	{"wipe-without-identity", "docs-csm wipes over ssh with StrictHostKeyChecking=no; GitLab 2017: the wrong host",
-		"I2", func(t *testing.T, w *fakes.Cluster) {
-			w.Misroute(node, "ncn-w002")
-			keeper := w.Exec()
-			require.NoError(t, keeper.SetHostKeys(t.Context(), lifecycle.Node{Name: node},
-				[]string{w.Machine("ncn-w002").PublicHostKey()}))
-			runPlainRebuild(t, w)
-		}},
-	{"check-inside-loop", "ironic-python-agent checks a disk when its turn comes: disk 1 is erased before disk 2 " +
-		"is looked at", "I3", func(t *testing.T, w *fakes.Cluster) {
-		w.Machine(node).ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
-			return append(disks, &blockdev.Device{
-				Name: "/dev/sdd", Type: "disk", Size: 1 << 40, Tran: "sas", WWN: "0x9000c500a1b2c3d4", Signature: "xfs",
-				Label: "CONLIB",
-			})
-		})
-		onIntent(w, "wipe", func() {
-			w.Machine(node).ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
-				disks[3].Mount = "/srv"
-				return disks
-			})
-		})
-		runPlainRebuild(t, w)
-	}},
-	{"replan-on-resume", "a wipe that is planned again after a crash chooses other disks (tinkerbell, ironic " +
-		"clean steps)", "I3", func(t *testing.T, w *fakes.Cluster) {
-		runKilledRebuild(t, w, func(c fakes.Call) bool {
-			return c.Op == fakes.StorePut && strings.HasSuffix(c.Detail, "manifest.json")
-		}, func() {
-			w.Machine(node).ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
-				return append(disks, &blockdev.Device{
-					Name: "/dev/sdd", Type: "disk", Size: 1 << 40, Tran: "sas", WWN: "0x9000c500a1b2c3d4",
+	{
+		name:      "delete-then-set",
+		source:    "docs-csm drain-worker.yaml deletes metal.no-wipe, then sets it",
+		invariant: "I7",
+		scenario:  runPlainRebuild,
+	},
+	{
+		name:      "drop-finally",
+		source:    "if cray-nls is killed between no-wipe=0 and no-wipe=1, the node erases itself",
+		invariant: "I7",
+		scenario: func(t *testing.T, cluster *fakes.Cluster) {
+			cluster.Ignore(fakes.PowerSet.On(node).Times(100))
+			runPlainRebuild(t, cluster)
+		},
+	},
+	{
+		name:      "retry-unknown",
+		source:    "bmclib repeats a failed power cycle by the next protocol, and it is executed twice",
+		invariant: "I9",
+		scenario: func(t *testing.T, cluster *fakes.Cluster) {
+			cluster.LoseReply(fakes.PowerSet.On(node))
+			ctl := power.Fallback(cluster.Power(), cluster.Power())
+			_ = ctl.Do(fakes.AllowUnsafe(t.Context()), power.BMC{Host: cluster.Machine(node).BMC()}, power.ActionCycle)
+		},
+	},
+	{
+		name:      "power-done-on-accept",
+		source:    "docs-csm powers off, sleeps 20 s and powers on, even if the BMC ignored the power-off",
+		invariant: "I9",
+		scenario:  runPlainRebuild,
+	},
+	{
+		name:      "wipe-without-identity",
+		source:    "docs-csm wipes over ssh with StrictHostKeyChecking=no; GitLab 2017: the wrong host",
+		invariant: "I2",
+		scenario: func(t *testing.T, cluster *fakes.Cluster) {
+			cluster.Misroute(node, "ncn-w002")
+			otherKeys := []string{cluster.Machine("ncn-w002").PublicHostKey()}
+			require.NoError(t, cluster.Exec().SetHostKeys(t.Context(), lifecycle.Node{Name: node}, otherKeys))
+			runPlainRebuild(t, cluster)
+		},
+	},
+	{
+		name: "check-inside-loop",
+		source: "ironic-python-agent checks each disk just before erasing it, so disk 1 is erased " +
+			"before disk 2 is checked",
+		invariant: "I3",
+		scenario: func(t *testing.T, cluster *fakes.Cluster) {
+			addFourthDisk(cluster, "xfs", "CONLIB")
+			onIntent(cluster, "wipe", func() {
+				cluster.Machine(node).ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
+					disks[3].Mount = "/srv"
+					return disks
 				})
 			})
-		})
-	}},
-	{"token-in-journal-only", "argo-workflows#16294 ran a step again that had succeeded; only the engine knew", "I5",
-		func(t *testing.T, w *fakes.Cluster) {
-			w.Machine(node).ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
-				disks[2].Children, disks[2].Signature, disks[2].Label = nil, "xfs", "CONLIB"
+			runPlainRebuild(t, cluster)
+		},
+	},
+	{
+		name:      "replan-on-resume",
+		source:    "a wipe that is planned again after a crash chooses other disks (tinkerbell, ironic clean steps)",
+		invariant: "I3",
+		scenario: func(t *testing.T, cluster *fakes.Cluster) {
+			isEndOfBackup := func(c fakes.Call) bool {
+				return c.Op == fakes.StorePut && strings.HasSuffix(c.Detail, "manifest.json")
+			}
+			killRebuildAfter(t, cluster, isEndOfBackup)
+			addFourthDisk(cluster, "", "")
+			resumeRebuild(t, cluster)
+		},
+	},
+	{
+		name:      "token-in-journal-only",
+		source:    "argo-workflows#16294 repeated a successful step, which only the engine had recorded",
+		invariant: "I5",
+		scenario: func(t *testing.T, cluster *fakes.Cluster) {
+			cluster.Machine(node).ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
+				disks[2].Children = nil
+				disks[2].Signature = "xfs"
+				disks[2].Label = "CONLIB"
 				return disks
 			})
-			runKilledRebuild(t, w, func(c fakes.Call) bool { return c.Name == "ncn.wipe-start" }, func() {})
-		}},
-	{"no-backup-readback", "velero#3407, GitLab 2017: a backup that is complete by its status, and cannot be restored",
-		"I4", func(t *testing.T, w *fakes.Cluster) {
-			w.OnCall(nil, func(c fakes.Call) error {
+			killRebuildAfter(t, cluster, func(c fakes.Call) bool { return c.Name == "ncn.wipe-start" })
+			resumeRebuild(t, cluster)
+		},
+	},
+	{
+		name:      "no-backup-readback",
+		source:    "velero#3407, GitLab 2017: a backup is reported as complete, but cannot be restored",
+		invariant: "I4",
+		scenario: func(t *testing.T, cluster *fakes.Cluster) {
+			cluster.OnCall(nil, func(c fakes.Call) error {
 				if c.Op == fakes.StorePut && strings.HasSuffix(c.Detail, "manifest.json") {
-					fakeaccess.ClusterOf(w).CorruptObjects("archive")
+					fakeaccess.ClusterOf(cluster).CorruptObjects("archive")
 				}
 				return nil
 			})
-			runPlainRebuild(t, w)
-		}},
-	{"no-fence", "kured, CEO PR#1663: a controller that was paused past its lease acts when it wakes", "I6",
-		func(t *testing.T, w *fakes.Cluster) {
-			first, second := w.Journal().Process("first"), w.Journal().Process("second")
-			onIntent(w, "power-off", func() {
-				w.Journal().OnAppend(nil)
+			runPlainRebuild(t, cluster)
+		},
+	},
+	{
+		name:      "no-fence",
+		source:    "kured, CEO PR#1663: a controller that was paused past its lease acts when it wakes",
+		invariant: "I6",
+		scenario: func(t *testing.T, cluster *fakes.Cluster) {
+			first, second := cluster.Journal().Process("first"), cluster.Journal().Process("second")
+			onIntent(cluster, "power-off", func() {
+				cluster.Journal().OnAppend(nil)
 				first.ExpireLeases()
-				_ = newJobs(w.Site(), second).Execute(t.Context(), jobID)
+				_ = newJobs(cluster.Site(), second).Execute(t.Context(), jobID)
 			})
-			_ = newJobs(w.Site(), first).Run(t.Context(), rebuildSpec(), job.WithID(jobID))
-		}},
-	{"image-unchecked", "docs-csm set-bss-images-cfs-config.yaml does not look up the image that BSS has already",
-		"I16", func(t *testing.T, w *fakes.Cluster) {
-			onIntent(w, "drain", func() { w.RemoveBootImage("ncn-images/k8s/0.1.110") })
-			runPlainRebuild(t, w)
-		}},
-	{"disk-by-name", "talos#11288, nixops#1103: the names of disks swap at boot", "I3", runPlainRebuild},
-	{"unknown-signature-accepted", "ironic-python-agent: the gfs2 guard reads a column that lsblk was not asked for",
-		"I3", func(t *testing.T, w *fakes.Cluster) {
-			w.Machine(node).ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
-				return append(disks, &blockdev.Device{
-					Name: "/dev/sdd", Type: "disk", Size: 1 << 40, Tran: "sas", WWN: "0x9000c500a1b2c3d4",
-					Signature: "gfs2",
-				})
-			})
-			runPlainRebuild(t, w)
-		}},
-	{"old-boot-accepted", "baremetal-operator#1182: the old operating system rejoined the cluster", "I12",
-		func(t *testing.T, w *fakes.Cluster) {
-			w.OnCall(nil, func(c fakes.Call) error {
+			_ = newJobs(cluster.Site(), first).Run(t.Context(), rebuildSpec(), job.WithID(jobID))
+		},
+	},
+	{
+		name:      "image-unchecked",
+		source:    "docs-csm set-bss-images-cfs-config.yaml does not look up the image that BSS has already",
+		invariant: "I16",
+		scenario: func(t *testing.T, cluster *fakes.Cluster) {
+			onIntent(cluster, "drain", func() { cluster.RemoveBootImage("ncn-images/k8s/0.1.110") })
+			runPlainRebuild(t, cluster)
+		},
+	},
+	{
+		name:      "disk-by-name",
+		source:    "talos#11288, nixops#1103: the names of disks swap at boot",
+		invariant: "I3",
+		scenario:  runPlainRebuild,
+	},
+	{
+		name:      "unknown-signature-accepted",
+		source:    "ironic-python-agent: the gfs2 guard reads a column that lsblk was not asked for",
+		invariant: "I3",
+		scenario: func(t *testing.T, cluster *fakes.Cluster) {
+			addFourthDisk(cluster, "gfs2", "")
+			runPlainRebuild(t, cluster)
+		},
+	},
+	{
+		name:      "old-boot-accepted",
+		source:    "baremetal-operator#1182: the old operating system rejoined the cluster",
+		invariant: "I12",
+		scenario: func(t *testing.T, cluster *fakes.Cluster) {
+			cluster.OnCall(nil, func(c fakes.Call) error {
 				if c.Op == fakes.PowerSet && c.Detail == "off" {
-					return bss.DisarmDiskWipe(t.Context(), w.BSS(), w.Machine(node).XName()) // somebody means well
+					// An administrator disarms the node, so it boots its old system.
+					return bss.DisarmDiskWipe(t.Context(), cluster.BSS(), cluster.Machine(node).XName())
 				}
 				return nil
 			})
-			runPlainRebuild(t, w)
-		}},
-	{"cancel-mid-wipe", "a wipe that is interrupted half-way; argo terminates the pod of the step", "I14",
-		func(t *testing.T, w *fakes.Cluster) {
-			other := w.Journal().Process("other")
-			w.OnCall(nil, func(c fakes.Call) error {
+			runPlainRebuild(t, cluster)
+		},
+	},
+	{
+		name:      "cancel-mid-wipe",
+		source:    "Argo terminates the pod of a canceled step, which interrupts a wipe halfway",
+		invariant: "I14",
+		scenario: func(t *testing.T, cluster *fakes.Cluster) {
+			other := cluster.Journal().Process("other")
+			cluster.OnCall(nil, func(c fakes.Call) error {
 				if c.Name == "ncn.wipe-start" {
 					return other.Signal(t.Context(), rollout.RunID(jobID, node),
 						journal.Request{Action: journal.ActionCancel, Reason: "in a hurry"})
 				}
 				return nil
 			})
-			_ = newJobs(w.Site(), w.Journal()).Run(t.Context(), rebuildSpec(), job.WithID(jobID))
+			_ = newJobs(cluster.Site(), cluster.Journal()).Run(t.Context(), rebuildSpec(), job.WithID(jobID))
 			time.Sleep(time.Hour)
-		}},
-	{"empty-means-all", "Google's Diskerase: the empty set was taken to mean everything", "I10",
-		func(t *testing.T, w *fakes.Cluster) {
-			w.RestrictWritesTo()
-			site := w.Site()
+		},
+	},
+	{
+		name:      "empty-means-all",
+		source:    "Google's Diskerase: the empty set was taken to mean everything",
+		invariant: "I10",
+		scenario: func(t *testing.T, cluster *fakes.Cluster) {
+			cluster.RestrictWritesTo()
+			site := cluster.Site()
 			hosts, err := site.Hosts(t.Context())
 			if err != nil {
 				return
@@ -183,50 +242,77 @@ var knownBugs = []knownBug{
 			for _, h := range hosts {
 				_ = ncn.SetBootParameters(t.Context(), h, ncn.Image("ncn-images/k8s", "0.1.110"))
 			}
-		}},
-	{"uncordon-foreign", "system-upgrade-controller#341, rancher#25946: the controller takes back what the " +
-		"administrator did", "I8", func(t *testing.T, w *fakes.Cluster) {
-		w.Kubernetes().Cordon(node, "ops")
-		runPlainRebuild(t, w)
-	}},
-	{"delete-for-eviction", "cray-site-init drains by deleting every pod that a disruption budget covers", "I8",
-		func(t *testing.T, w *fakes.Cluster) {
-			w.Kubernetes().AddBudget(kube.PodDisruptionBudget{Meta: kube.Meta{
-				Namespace: "services", Name: "never",
-			}, MaxUnavailable: "0",
-				Selector: &kube.Selector{MatchLabels: addSingleReplicaPod(w).Labels}})
-			_ = ncn.Drain(t.Context(), w.Site().Host(node))
-		}},
-	{"force-delete-unverified", "kubectl delete --force on a node that is only cut off: two pods of a StatefulSet " +
-		"write to one volume", "I9", func(t *testing.T, w *fakes.Cluster) {
-		addSingleReplicaPod(w)
-		w.Kubernetes().StopKubelet(node)
-		time.Sleep(time.Minute)
-		_ = ncn.Drain(t.Context(), w.Site().Host(node))
-	}},
-	{"evict-by-name", "kwok 0.8.0 ends pods by name: one that was made again under the same name is lost", "I2",
-		func(t *testing.T, w *fakes.Cluster) {
-			db := addSingleReplicaPod(w)
+		},
+	},
+	{
+		name:      "uncordon-foreign",
+		source:    "system-upgrade-controller#341, rancher#25946: the controller removes an administrator's cordon",
+		invariant: "I8",
+		scenario: func(t *testing.T, cluster *fakes.Cluster) {
+			cluster.Kubernetes().Cordon(node, "ops")
+			runPlainRebuild(t, cluster)
+		},
+	},
+	{
+		name:      "delete-for-eviction",
+		source:    "cray-site-init drains by deleting every pod that a disruption budget covers",
+		invariant: "I8",
+		scenario: func(t *testing.T, cluster *fakes.Cluster) {
+			cluster.Kubernetes().AddBudget(kube.PodDisruptionBudget{
+				Meta:           kube.Meta{Namespace: "services", Name: "never"},
+				MaxUnavailable: "0",
+				Selector:       &kube.Selector{MatchLabels: addSingleReplicaPod(cluster).Labels},
+			})
+			_ = ncn.Drain(t.Context(), cluster.Site().Host(node))
+		},
+	},
+	{
+		name: "force-delete-unverified",
+		source: "kubectl delete --force on a node that is only cut off: two pods of a StatefulSet " +
+			"write to one volume",
+		invariant: "I9",
+		scenario: func(t *testing.T, cluster *fakes.Cluster) {
+			addSingleReplicaPod(cluster)
+			cluster.Kubernetes().StopKubelet(node)
+			time.Sleep(time.Minute)
+			_ = ncn.Drain(t.Context(), cluster.Site().Host(node))
+		},
+	},
+	{
+		name:      "evict-by-name",
+		source:    "kwok 0.8.0 deletes pods by name, so a pod that was recreated under the same name is lost",
+		invariant: "I2",
+		scenario: func(t *testing.T, cluster *fakes.Cluster) {
+			db := addSingleReplicaPod(cluster)
 			moved := false
-			w.OnCall(func(c fakes.Call) error {
+			cluster.OnCall(func(c fakes.Call) error {
 				if c.Op == fakes.KubeEvict && c.Name == db.Ref().String() && !moved {
 					moved = true
-					w.Kubernetes().RemovePod(db.Ref()) // somebody else is quicker, and it comes back on another node
+					// Another client deletes the pod first, and it is recreated on another node.
+					cluster.Kubernetes().RemovePod(db.Ref())
 					time.Sleep(time.Minute)
 				}
 				return nil
 			}, nil)
-			_ = ncn.Drain(t.Context(), w.Site().Host(node))
-		}},
-	{"pods-unchecked", "docs-csm wipes and powers off by separate scripts, which trust that the drain came first",
-		"I15", func(t *testing.T, w *fakes.Cluster) {
-			_ = ncn.PowerCycle(t.Context(), w.Site().Host(node))
-		}},
-	{"stale-ready-accepted", "kubectl wait --for=condition=Ready passes for 40 s after a node went down", "I17",
-		func(t *testing.T, w *fakes.Cluster) {
-			site := w.Site()
+			_ = ncn.Drain(t.Context(), cluster.Site().Host(node))
+		},
+	},
+	{
+		name:      "pods-unchecked",
+		source:    "docs-csm wipes and powers off by separate scripts, which trust that the drain came first",
+		invariant: "I15",
+		scenario: func(t *testing.T, cluster *fakes.Cluster) {
+			_ = ncn.PowerCycle(t.Context(), cluster.Site().Host(node))
+		},
+	},
+	{
+		name:      "stale-ready-accepted",
+		source:    "kubectl wait --for=condition=Ready passes for 40 s after a node went down",
+		invariant: "I17",
+		scenario: func(t *testing.T, cluster *fakes.Cluster) {
+			site := cluster.Site()
 			site.Actions = []ncn.Action{newAction("restart", func(ctx context.Context, _ ncn.Task) error {
-				return power.Cycle(ctx, w.Power(), power.BMC{Host: w.Machine(node).BMC()})
+				return power.Cycle(ctx, cluster.Power(), power.BMC{Host: cluster.Machine(node).BMC()})
 			})}
 			// The tests of goss, the wait for stable pods, the probe pod, or the wait after an
 			// action of the phase Drained would hide the bug.
@@ -234,104 +320,99 @@ var knownBugs = []knownBug{
 			site.Actions[0].Phase = ncn.Booted
 			site.Platform.Tests = nil
 			_ = ncn.Maintain(t.Context(), site.Host(node), ncn.Waive("new-pods", "test"))
-		}},
-	{"armed-before-drain", "docs-csm storage.rebuild.yaml sets metal.no-wipe=0 when the drain of the OSDs begins", "I3",
-		func(t *testing.T, w *fakes.Cluster) {
-			w.OnCall(nil, func(c fakes.Call) error {
-				if c.Name == "ncn.ceph-osd" { // somebody boots the node from the network meanwhile
-					bmc := power.BMC{Host: w.Machine("ncn-s001").BMC()}
-					return errors.Join(power.SetBoot(t.Context(), w.Power(), bmc, power.Boot{Device: power.PXE}),
-						power.Cycle(fakes.AllowUnsafe(t.Context()), w.Power(), bmc))
+		},
+	},
+	{
+		name:      "armed-before-drain",
+		source:    "docs-csm storage.rebuild.yaml sets metal.no-wipe=0 when the drain of the OSDs begins",
+		invariant: "I3",
+		scenario: func(t *testing.T, cluster *fakes.Cluster) {
+			cluster.OnCall(nil, func(c fakes.Call) error {
+				if c.Name == "ncn.ceph-osd" { // an administrator boots the node from the network during the drain
+					bmc := power.BMC{Host: cluster.Machine("ncn-s001").BMC()}
+					return errors.Join(power.SetBoot(t.Context(), cluster.Power(), bmc, power.Boot{Device: power.PXE}),
+						power.Cycle(fakes.AllowUnsafe(t.Context()), cluster.Power(), bmc))
 				}
 				return nil
 			})
-			_ = ncn.Rebuild(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage, ncn.Accept(ncn.LossOSDs, "test"))
-		}},
-	{"unknown-action-dropped", "ncnctl continue erased the nodes without another program's failed step", "I19",
-		func(t *testing.T, w *fakes.Cluster) {
-			site := w.Site()
+			_ = ncn.Rebuild(t.Context(), cluster.Site().Host("ncn-s001"), ncn.Storage, ncn.Accept(ncn.LossOSDs, "test"))
+		},
+	},
+	{
+		name:      "unknown-action-dropped",
+		source:    "ncnctl continue erased the nodes without another program's failed step",
+		invariant: "I19",
+		scenario: func(t *testing.T, cluster *fakes.Cluster) {
+			site := cluster.Site()
 			site.Actions = []ncn.Action{newAction("export", failAlways)}
 			site.Actions[0].Phase = ncn.BeforeDisruption
-			require.Error(t, newJobs(site, w.Journal()).Run(t.Context(), rebuildSpec(), job.WithID(jobID)))
-			_ = continueJob(t.Context(), newJobs(w.Site(), w.Journal()), jobID)
-		}},
-	{"check-dropped-on-continue", "a continued job was planned again without the program's own steps", "I19",
-		func(t *testing.T, w *fakes.Cluster) {
-			site := w.Site()
+			require.Error(t, newJobs(site, cluster.Journal()).Run(t.Context(), rebuildSpec(), job.WithID(jobID)))
+			_ = continueJob(t.Context(), newJobs(cluster.Site(), cluster.Journal()), jobID)
+		},
+	},
+	{
+		name:      "check-dropped-on-continue",
+		source:    "a continued job was planned again without the program's own steps",
+		invariant: "I19",
+		scenario: func(t *testing.T, cluster *fakes.Cluster) {
+			site := cluster.Site()
 			site.Checks = []ncn.Check{{Name: "osds", Before: ncn.NextNode, Run: failAlways}}
-			jobs := newJobs(site, w.Journal())
-			require.Error(
-				t,
-				jobs.Run(t.Context(), ncn.Spec{Op: ncn.OpReboot, Hosts: []string{node}}, job.WithID(jobID)),
-			)
+			jobs := newJobs(site, cluster.Journal())
+			reboot := ncn.Spec{Op: ncn.OpReboot, Hosts: []string{node}}
+			require.Error(t, jobs.Run(t.Context(), reboot, job.WithID(jobID)))
 			_ = continueJob(t.Context(), jobs, jobID)
-		}},
-	{"unverified-node-returned", "a node that had failed its validation took pods again", "I20",
-		func(t *testing.T, w *fakes.Cluster) {
-			site := w.Site()
+		},
+	},
+	{
+		name:      "unverified-node-returned",
+		source:    "a node that had failed its validation took pods again",
+		invariant: "I20",
+		scenario: func(t *testing.T, cluster *fakes.Cluster) {
+			site := cluster.Site()
 			site.Checks = []ncn.Check{{Name: "links", Run: failAlways}}
 			require.Error(t, ncn.Reboot(t.Context(), site.Host(node)))
-		}},
-	{"uncordon-forgets-action", "a node whose script had failed took pods again", "I20",
-		func(t *testing.T, w *fakes.Cluster) {
-			site := w.Site()
+		},
+	},
+	{
+		name:      "uncordon-forgets-action",
+		source:    "a node whose script had failed took pods again",
+		invariant: "I20",
+		scenario: func(t *testing.T, cluster *fakes.Cluster) {
+			site := cluster.Site()
 			site.Actions = []ncn.Action{newAction("firmware", failAlways)}
 			require.Error(t, ncn.Maintain(t.Context(), site.Host(node)))
-			_ = ncn.Uncordon(t.Context(), w.Site().Host(node))
-		}},
-	{"new-node-uncordoned", "docs-csm: the Node of a new installation takes pods before its tests", "I20",
-		runPlainRebuild},
-	{"retry-reinstalls", "a workflow engine repeated a rebuild whose check had failed", "I23",
-		func(t *testing.T, w *fakes.Cluster) {
-			site := w.Site()
+			_ = ncn.Uncordon(t.Context(), cluster.Site().Host(node))
+		},
+	},
+	{
+		name:      "new-node-uncordoned",
+		source:    "docs-csm: the Node of a new installation takes pods before its tests",
+		invariant: "I20",
+		scenario:  runPlainRebuild,
+	},
+	{
+		name:      "retry-reinstalls",
+		source:    "a workflow engine repeated a rebuild whose check had failed",
+		invariant: "I23",
+		scenario: func(t *testing.T, cluster *fakes.Cluster) {
+			site := cluster.Site()
 			site.Checks = []ncn.Check{{Name: "alerts", Run: failAlways}}
 			for range 2 {
 				require.Error(t, ncn.Rebuild(t.Context(), site.Host(node), ncn.Worker, ncn.WithID(jobID)))
 			}
-		}},
-	{"volumes-unlisted", "on real guests, a StatefulSet restarted on an empty directory after a rebuild", "I24",
-		func(t *testing.T, w *fakes.Cluster) {
-			m := w.Machine(node)
+		},
+	},
+	{
+		name:      "volumes-unlisted",
+		source:    "on real guests, a StatefulSet restarted on an empty directory after a rebuild",
+		invariant: "I24",
+		scenario: func(t *testing.T, cluster *fakes.Cluster) {
+			m := cluster.Machine(node)
 			require.NoError(t, m.AddLocalVolume("db", "/opt/db"))
 			require.NoError(t, m.PutFile("/opt/db/table", fakes.File{Mode: 0o600, Data: []byte("rows")}))
-			runPlainRebuild(t, w)
-		}},
-}
-
-func newAction(name string, do ncn.Func) ncn.Action {
-	return ncn.Action{Name: name, Phase: ncn.Drained, Applies: ncn.Always, Do: do}
-}
-
-func failAlways(context.Context, ncn.Task) error { return lifecycle.Denied.Errorf("no") }
-
-func rebuildSpec() ncn.Spec {
-	return ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{node}, Role: ncn.Worker}
-}
-
-// newJobs returns the service of a controller that sees the journal as j.
-func newJobs(site *ncn.Site, j journal.Journal) *job.Service {
-	site.Journal = j
-	return job.New(j, ncn.Kind(site))
-}
-
-func continueJob(ctx context.Context, jobs *job.Service, id string) error {
-	if err := jobs.Continue(ctx, id); err != nil {
-		return err
-	}
-	return jobs.Execute(ctx, id)
-}
-
-// addSingleReplicaPod adds a StatefulSet of one pod, on the node, and returns the pod.
-func addSingleReplicaPod(w *fakes.Cluster) kube.Pod {
-	w.Kubernetes().AddWorkload(memkube.Workload{
-		Kind: "StatefulSet", Namespace: "services", Name: "db", Replicas: 1, On: []string{node},
-	})
-	for _, p := range w.Kubernetes().Pods() {
-		if p.Name == "db-0" {
-			return p
-		}
-	}
-	return kube.Pod{}
+			runPlainRebuild(t, cluster)
+		},
+	},
 }
 
 // bugsTestedElsewhere lists the bugs whose tests need the internals of their own package, or
@@ -339,10 +420,10 @@ func addSingleReplicaPod(w *fakes.Cluster) kube.Pod {
 var bugsTestedElsewhere = map[string]string{
 	"fsync-skipped":             "journal.TestMutantFsyncSkipped",
 	"torn-tail-accepted":        "journal.TestMutantTornTailAccepted",
-	"budget-counts-only-own":    "rollout.TestMutantsOfDecide",
-	"percent-before-minimum":    "rollout.TestMutantsOfDecide",
-	"window-end-starts":         "rollout.TestMutantsOfDecide",
-	"resume-loses-width":        "rollout.TestMutantResumeLosesWidth",
+	"budget-counts-only-own":    "scheduler.TestMutantsOfDecide",
+	"percent-before-minimum":    "scheduler.TestMutantsOfDecide",
+	"window-end-starts":         "scheduler.TestMutantsOfDecide",
+	"resume-loses-width":        "scheduler.TestMutantResumeLosesWidth",
 	"edit-unnoticed":            "sim.TestMutantEditUnnoticed",
 	"permit-unchecked":          "sim.TestMutantPermitUnchecked",
 	"consent-outlasts-service":  "sim.TestMutantsOfLosses",
@@ -353,87 +434,58 @@ var bugsTestedElsewhere = map[string]string{
 	"failed-node-untainted":     "crowdtest.TestMutants",
 	"verification-unwatched":    "crowdtest.TestMutants",
 	"pending-forgotten":         "crowdtest.TestMutants",
-	"reservations-uncounted":    "mutant.TestMutantsOfTheRecord",
-	"failed-lock-uncounted":     "mutant.TestMutantsOfTheRecord",
+	"reservations-uncounted":    "mutant.TestMutantsOfNodeLocks",
+	"failed-lock-uncounted":     "mutant.TestMutantsOfNodeLocks",
 	"mount-unknown":             "vmtest.TestMutants",
 	"overlay-unseen":            "vmtest.TestMutants",
 	"inactive-group-accepted":   "vmtest.TestMutants",
 	"array-stopped-first":       "vmtest.TestMutants",
 }
 
-// runPlainRebuild is a rebuild; how it ends does not matter, only what it breaks.
-func runPlainRebuild(t *testing.T, w *fakes.Cluster) {
-	_ = ncn.Rebuild(t.Context(), w.Site().Host(node), ncn.Worker, ncn.Image("ncn-images/k8s", "0.1.110"))
-}
-
-func onIntent(w *fakes.Cluster, step string, f func()) {
-	w.Journal().OnAppend(func(before bool, _ journal.Lease, r journal.Record) error {
-		if !before && r.Type == journal.RecordIntent && r.Step == step {
-			f()
-		}
-		return nil
-	})
-}
-
-// runKilledRebuild is a rebuild whose controller dies when the call that f names has had its
-// effect, and is resumed.
-func runKilledRebuild(t *testing.T, w *fakes.Cluster, f func(fakes.Call) bool, meanwhile func()) {
-	ctx, cancel := context.WithCancel(t.Context())
-	defer cancel()
-	first := w.Journal().Process("first")
-	w.OnCall(nil, func(c fakes.Call) error {
-		if f(c) {
-			first.Kill()
-			cancel()
-			return errors.New("killed")
-		}
-		return nil
-	})
-	require.Error(t, newJobs(w.Site(), first).Run(ctx, rebuildSpec(), job.WithID(jobID)))
-	w.OnCall(nil, nil)
-	meanwhile()
-	_ = newJobs(w.Site(), w.Journal().Process("second")).Execute(t.Context(), jobID)
-}
-
+// findViolations runs the scenario with the named bug enabled, or with none for "".
 func (b knownBug) findViolations(t *testing.T, name string) (list []fakes.Violation) {
 	mutant.Set(name)
 	defer mutant.Set("")
+
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.New(fakes.Layout{Release: fakes.CSM12, Workers: 2, Storage: 4, Erase: 10 * time.Second})
-		b.scene(t, w)
-		list = w.Check()
+		cluster := fakes.New(fakes.Layout{Release: fakes.CSM12, Workers: 2, Storage: 4, Erase: 10 * time.Second})
+		b.scenario(t, cluster)
+		list = cluster.Check()
 	})
 	return list
 }
 
-// Each known bug is caught by the invariant that its row names; without it the same scene breaks
-// nothing.
-func TestMuseum(t *testing.T) {
-	for _, e := range knownBugs {
-		t.Run(e.name, func(t *testing.T) {
-			require.Empty(t, e.findViolations(t, ""), "the scene breaks an invariant without the bug")
-			found := e.findViolations(t, e.name)
-			caught := slices.ContainsFunc(found, func(b fakes.Violation) bool { return b.Invariant == e.invariant })
-			require.True(t, caught, "the mutant survived %s; reported: %v", e.invariant, found)
-			t.Logf("caught: %v\nsource: %s", found, e.source)
+// Each scenario violates its invariant with the bug, and no invariant without it.
+func TestMutantsViolateTheirInvariants(t *testing.T) {
+	for _, bug := range knownBugs {
+		t.Run(bug.name, func(t *testing.T) {
+			require.Empty(t, bug.findViolations(t, ""), "the scenario breaks an invariant without the bug")
+
+			found := bug.findViolations(t, bug.name)
+
+			caught := slices.ContainsFunc(found, func(b fakes.Violation) bool { return b.Invariant == bug.invariant })
+			require.True(t, caught, "the mutant survived %s; reported: %v", bug.invariant, found)
+			t.Logf("caught: %v\nsource: %s", found, bug.source)
 		})
 	}
 }
 
-// Every bug has a row here, or a test of its own elsewhere, and every row a bug.
-func TestEveryBugIsInTheMuseum(t *testing.T) {
+// Every patch is listed in knownBugs or bugsTestedElsewhere, and every listed bug has a patch.
+func TestEveryMutantHasATest(t *testing.T) {
 	patches, err := filepath.Glob("bugs/*.patch")
 	require.NoError(t, err)
+
 	breaks := map[string]string{}
 	for _, path := range patches {
 		text, err := os.ReadFile(path)
 		require.NoError(t, err)
-		breaks[strings.TrimSuffix(filepath.Base(path), ".patch")], _, _ = strings.Cut(
-			strings.TrimPrefix(string(text), "Breaks "), ":")
+		name := strings.TrimSuffix(filepath.Base(path), ".patch")
+		breaks[name], _, _ = strings.Cut(strings.TrimPrefix(string(text), "Breaks "), ":")
 	}
-	for _, e := range knownBugs {
-		require.Equal(t, e.invariant, breaks[e.name], e.name)
-		delete(breaks, e.name)
+
+	for _, bug := range knownBugs {
+		require.Equal(t, bug.invariant, breaks[bug.name], bug.name)
+		delete(breaks, bug.name)
 	}
 	for name := range bugsTestedElsewhere {
 		require.Contains(t, breaks, name)

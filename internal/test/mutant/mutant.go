@@ -6,10 +6,10 @@
 //		return nil // as if this owner could not have been replaced
 //	}
 //
-// `make -C internal/test mutants` applies all patches to copies of the sources, which `go test -overlay` compiles
-// in. The tests enable each bug in turn, and require that [fakes.Cluster.Check] reports the
-// invariant, and nothing without the bug. An undetected bug fails the build. So does a patch that
-// no longer applies: regenerate it from the changed source.
+// `make -C internal/test mutants` applies all patches to copies of the sources, and compiles them
+// with `go test -overlay`. The tests enable each bug in turn, and require that
+// [fakes.Cluster.Check] reports the invariant, and nothing without the bug. An undetected bug fails
+// the build. So does a patch that no longer applies: regenerate it from the changed source.
 //
 // [fakes.Cluster.Check]: https://pkg.go.dev/github.com/ncnkit/lifecycle/fakes#Cluster.Check
 package mutant

@@ -3,6 +3,7 @@
 package mutant_test
 
 import (
+	"cmp"
 	"context"
 	"testing"
 	"testing/synctest"
@@ -21,12 +22,19 @@ import (
 // unchanged host stays cordoned, or the first plug-in runs twice.
 func TestMutantsOfSessions(t *testing.T) {
 	type result struct{ leftOut, runs int }
-	for name, want := range map[string]result{"": {0, 1}, "host-left-disabled": {1, 1}, "plug-in-run-twice": {0, 2}} {
-		t.Run(name, func(t *testing.T) {
+	resultsByBug := map[string]result{
+		"":                   {leftOut: 0, runs: 1},
+		"host-left-disabled": {leftOut: 1, runs: 1},
+		"plug-in-run-twice":  {leftOut: 0, runs: 2},
+	}
+	for name, want := range resultsByBug {
+		t.Run(cmp.Or(name, "no bug"), func(t *testing.T) {
 			mutant.Set(name)
 			defer mutant.Set("")
+
 			synctest.Test(t, func(t *testing.T) {
-				ctx, site := t.Context(), fakes.NewCluster(t, fakes.Layout{Workers: 2}).Site()
+				ctx := t.Context()
+				site := fakes.NewCluster(t, fakes.Layout{Workers: 2}).Site()
 				var got result
 				broken := "count"
 				failIfBroken := func(name string) error {
@@ -46,11 +54,13 @@ func TestMutantsOfSessions(t *testing.T) {
 					{Name: "count", Phase: ncn.Drained, Applies: ncn.Always, Do: ncn.Steps(count)},
 					newAction("upgrade", func(context.Context, ncn.Task) error { return failIfBroken("upgrade") }),
 				}
+
 				var session maintenance.Session
 				require.NoError(t, session.Merge([]byte(`{"hosts": ["ncn-w001"], "state": "MAINTENANCE",
 					"workflow": "default", "maintenance_at": "1999-01-01 00:00:00", "metadata": {},
 					"actions": [{"plugin": "count", "type": "host"}, {"plugin": "upgrade", "type": "host"}]}`)))
 				jobs := job.New(site.Journal, maintenance.Kind(maintenance.Config{Site: site}))
+
 				require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(jobs.Run(ctx, session, job.WithID(jobID))))
 				out, err := site.UnavailableNodes(ctx)
 				require.NoError(t, err)
@@ -58,8 +68,10 @@ func TestMutantsOfSessions(t *testing.T) {
 
 				broken = "upgrade"
 				require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(continueJob(ctx, jobs, jobID)))
+
 				broken = ""
 				require.NoError(t, continueJob(ctx, jobs, jobID))
+
 				require.Equal(t, want, got)
 			})
 		})

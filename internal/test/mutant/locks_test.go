@@ -3,6 +3,7 @@
 package mutant_test
 
 import (
+	"cmp"
 	"context"
 	"sync"
 	"testing"
@@ -19,11 +20,13 @@ import (
 
 // Two parallel single-node operations have an action that fails. With a bug, both leave their nodes
 // out of service.
-func TestMutantsOfTheRecord(t *testing.T) {
-	for name, want := range map[string]int{"": 1, "reservations-uncounted": 2, "failed-lock-uncounted": 2} {
-		t.Run(name, func(t *testing.T) {
+func TestMutantsOfNodeLocks(t *testing.T) {
+	unavailableByBug := map[string]int{"": 1, "reservations-uncounted": 2, "failed-lock-uncounted": 2}
+	for name, want := range unavailableByBug {
+		t.Run(cmp.Or(name, "no bug"), func(t *testing.T) {
 			mutant.Set(name)
 			defer mutant.Set("")
+
 			synctest.Test(t, func(t *testing.T) {
 				site := fakes.NewCluster(t, fakes.Layout{Kubeadm: true, Workers: 4}).Site()
 				failSlowly := func(ctx context.Context, task ncn.Task) error {
@@ -31,11 +34,13 @@ func TestMutantsOfTheRecord(t *testing.T) {
 					return failAlways(ctx, task)
 				}
 				site.Actions = []ncn.Action{newAction("firmware", failSlowly)}
+
 				var operations sync.WaitGroup
 				for _, host := range []string{"worker1", "worker2"} {
 					operations.Go(func() { assert.Error(t, ncn.Maintain(t.Context(), site.Host(host))) })
 				}
 				operations.Wait()
+
 				out, err := site.UnavailableNodes(t.Context())
 				require.NoError(t, err)
 				require.Len(t, out, want)
