@@ -2,11 +2,7 @@ package deptest_test
 
 import (
 	"go/ast"
-	"go/parser"
-	"go/token"
 	"go/types"
-	"io/fs"
-	"os"
 	"path"
 	"regexp"
 	"slices"
@@ -16,8 +12,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// transportAssertions has the places that ask for the type of something that a user can wrap, as
-// "file type". Each reason tells what happens behind a wrapper.
+// transportAssertions lists the type assertions on values that a user can wrap, as "file type".
+// Each value says what happens if a wrapper hides the type.
 func transportAssertions() map[string]string {
 	const rotation = "a rotated secret is used only once the cached one expires"
 	return map[string]string{
@@ -47,7 +43,7 @@ func transportAssertions() map[string]string {
 	}
 }
 
-// dataAssertions has, by package, the asserted types of values that are no transports: requests,
+// dataAssertions lists, by package, the asserted types of values that are not transports: requests,
 // errors, syntax trees, and the values of caches and contexts.
 func dataAssertions() map[string][]string {
 	return map[string][]string{
@@ -118,19 +114,18 @@ func dataAssertions() map[string][]string {
 // A wrapper that embeds an interface hides the type and the other methods of a transport. So no
 // safety check may depend on them.
 func TestTypeAssertionsOnlyAddSpeedOrComfort(t *testing.T) {
-	allowed, unused, data := transportAssertions(), transportAssertions(), dataAssertions()
+	allowed, unused := transportAssertions(), transportAssertions()
+	data := dataAssertions()
 	testCode := regexp.MustCompile(`^fakes/|^internal/fakemodel/|test/|testdata/|_test\.go$`)
 	builtin := regexp.MustCompile(`^(\*?\[\].*|map\[.*|nil|string|bool|u?int\d*|float\d+|json\.Number)$`)
-	const root = "../../.."
-	require.NoError(t, fs.WalkDir(os.DirFS(root), ".", func(name string, _ fs.DirEntry, err error) error {
-		if err != nil || path.Ext(name) != ".go" || testCode.MatchString(name) {
-			return err
+
+	for _, file := range listGoFiles(t) {
+		name := file.name
+		if testCode.MatchString(name) {
+			continue
 		}
-		file, err := parser.ParseFile(token.NewFileSet(), path.Join(root, name), nil, parser.SkipObjectResolution)
-		if err != nil {
-			return err
-		}
-		for _, asserted := range listAssertedTypes(file) {
+
+		for _, asserted := range listAssertedTypes(file.syntax) {
 			place := name + " " + asserted
 			delete(unused, place)
 			isData := builtin.MatchString(asserted) || slices.Contains(data[path.Dir(name)], asserted)
@@ -138,13 +133,13 @@ func TestTypeAssertionsOnlyAddSpeedOrComfort(t *testing.T) {
 				t.Errorf("%s asks for a type (%s): use a required method or data, or list the place", name, asserted)
 			}
 		}
-		return nil
-	}))
+	}
+
 	require.Empty(t, unused, "remove these places from the list")
 }
 
 // listAssertedTypes returns the types of assertions and type switches, and "reflect(x)" for each
-// use of reflection that can tell the type of x.
+// use of reflection that reveals the type of x.
 func listAssertedTypes(file *ast.File) (asserted []string) {
 	ast.Inspect(file, func(node ast.Node) bool {
 		switch node := node.(type) {

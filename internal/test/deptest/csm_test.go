@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -16,20 +17,23 @@ import (
 	"github.com/ncnkit/lifecycle/internal/test/deptest"
 )
 
-// CSM is a plug-in. Comments may name its parts.
+// CSM support is a plug-in, so only the comments of package ncn may mention CSM's components.
 func TestNCNNamesNoPartOfCSM(t *testing.T) {
-	files, err := filepath.Glob("../../../ncn/*.go")
+	files, err := filepath.Glob(root + "/ncn/*.go")
 	require.NoError(t, err)
-	require.NoError(t, filepath.WalkDir("../../../ncn/internal", func(path string, _ fs.DirEntry, err error) error {
+	require.NoError(t, filepath.WalkDir(root+"/ncn/internal", func(path string, _ fs.DirEntry, err error) error {
 		files = append(files, path)
 		return err
 	}))
+
 	checked := map[string]int{}
 	for _, path := range files {
 		ext := filepath.Ext(path)
-		if ext != ".go" && ext != ".sh" || strings.HasSuffix(path, "_test.go") {
+		isSource := ext == ".go" || ext == ".sh"
+		if !isSource || strings.HasSuffix(path, "_test.go") {
 			continue
 		}
+
 		text, err := os.ReadFile(path)
 		require.NoError(t, err)
 		checked[ext]++
@@ -37,40 +41,49 @@ func TestNCNNamesNoPartOfCSM(t *testing.T) {
 			t.Errorf("%s names a part of CSM; move that to ncn/csm: %s", path, name)
 		}
 	}
+
 	require.Positive(t, checked[".go"])
 	require.Positive(t, checked[".sh"])
 }
 
 func TestPartsOfCSMAreFoundInCodeOnly(t *testing.T) {
-	for _, c := range []struct {
-		ext, text string
-		want      int
+	tests := []struct {
+		name, ext, text string
+		wantFound       int
 	}{
-		{".go", `import "example.com/bss"`, 1},
-		{".go", `var viaBSS, cfsIdle, readCPSPods, IMS, pullNexus, parseGoss int`, 6},
-		{".go", `f("metal.no-wipe=1", "etc/cray/xname", "ncn-m001", "http://ims/")`, 4},
-		{".go", `var claims, trimSpace, gossip, bareMetal int // BSS`, 0},
-		{".sh", `echo "$#" '# ' /etc/cray/xname`, 1},
-		{".sh", "# BSS\ntrue # CFS", 0},
-	} {
-		require.Len(t, findPartsOfCSM(t, c.ext, c.text), c.want, c.text)
+		{"import", ".go", `import "example.com/bss"`, 1},
+		{"identifiers", ".go", `var viaBSS, cfsIdle, readCPSPods, IMS, pullNexus, parseGoss int`, 6},
+		{"strings", ".go", `f("metal.no-wipe=1", "etc/cray/xname", "ncn-m001", "http://ims/")`, 4},
+		{"similar words and a comment", ".go", `var claims, trimSpace, gossip, bareMetal int // BSS`, 0},
+		{"shell code after a quoted hash", ".sh", `echo "$#" '# ' /etc/cray/xname`, 1},
+		{"shell comments", ".sh", "# BSS\ntrue # CFS", 0},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			require.Len(t, findPartsOfCSM(t, tt.ext, tt.text), tt.wantFound)
+		})
 	}
 }
+
+var (
+	partOfCSM = regexp.MustCompile(
+		`(?i)(^|[^a-z])(bss|cfs|cps|ims|nexus|goss|cray|csm)([^a-z]|$)|\bmetal\.\w|registry\.local|ncn-m001`,
+	)
+	// wordBoundary splits readCPSPods into read, CPS and Pods.
+	wordBoundary = regexp.MustCompile(`([a-z])([A-Z])|([A-Z])([A-Z][a-z])`)
+)
 
 // findPartsOfCSM returns the tokens of Go code, or the lines of a script, that name a part of CSM.
 func findPartsOfCSM(t *testing.T, ext, text string) (found []string) {
 	t.Helper()
-	part := regexp.MustCompile(
-		`(?i)(^|[^a-z])(bss|cfs|cps|ims|nexus|goss|cray|csm)([^a-z]|$)|\bmetal\.\w|registry\.local|ncn-m001`,
-	)
-	// Splits readCPSPods into read, CPS and Pods.
-	word := regexp.MustCompile(`([a-z])([A-Z])|([A-Z])([A-Z][a-z])`)
 	pieces := goTokens(text)
 	if ext == ".sh" {
 		pieces = scriptLines(t, text)
 	}
-	for _, piece := range pieces {
-		if part.MatchString(word.ReplaceAllString(piece, "$1$3 $2$4")) {
+
+	slices.Sort(pieces)
+	for _, piece := range slices.Compact(pieces) {
+		if partOfCSM.MatchString(wordBoundary.ReplaceAllString(piece, "$1$3 $2$4")) {
 			found = append(found, piece)
 		}
 	}
@@ -94,6 +107,7 @@ func scriptLines(t *testing.T, text string) []string {
 	t.Helper()
 	script, err := syntax.NewParser().Parse(strings.NewReader(text), "")
 	require.NoError(t, err)
+
 	var bare strings.Builder
 	require.NoError(t, syntax.NewPrinter().Print(&bare, script))
 	return strings.Split(bare.String(), "\n")
@@ -102,6 +116,7 @@ func scriptLines(t *testing.T, text string) []string {
 // Package csm uses only the extension points that any installer has, and ncn works without it.
 func TestCSMIsAPlugIn(t *testing.T) {
 	all := listPackages(t)
+
 	require.NotEmpty(t, all["ncn/csm"].Imports)
 	for _, imported := range all["ncn/csm"].Imports {
 		if imported == module+"/ncn/internal/scriptdir" { // only reads embedded files
@@ -109,6 +124,7 @@ func TestCSMIsAPlugIn(t *testing.T) {
 		}
 		require.False(t, deptest.IsUnder(imported, module+"/ncn/internal"), "ncn/csm imports %s", imported)
 	}
+
 	require.NotEmpty(t, all["ncn"].Deps)
 	for name, p := range all {
 		if name == "ncn" || deptest.IsUnder(name, "ncn/internal") {

@@ -29,10 +29,12 @@ func List(ctx context.Context, dir string, patterns ...string) ([]Package, error
 	cmd.Dir = dir
 	var stderr bytes.Buffer
 	cmd.Stderr = &stderr
+
 	out, err := cmd.Output()
 	if err != nil {
 		return nil, fmt.Errorf("go list: %w: %s", err, stderr.String())
 	}
+
 	var all []Package
 	for dec := json.NewDecoder(bytes.NewReader(out)); dec.More(); {
 		var p Package

@@ -5,9 +5,7 @@ import (
 	"go/doc"
 	"go/parser"
 	"go/token"
-	"io/fs"
-	"os"
-	"path/filepath"
+	"path"
 	"regexp"
 	"slices"
 	"strings"
@@ -27,7 +25,7 @@ var requiredExamples = map[string][]string{
 	"bootsrv":     {"Server_Serve", "Server_ztp", "Server_ignition", "Server_download"},
 }
 
-// examplesWithoutOutput are only compiled. The value is what go test cannot give them.
+// examplesWithoutOutput are only compiled. Each value says what the Example would need to run.
 var examplesWithoutOutput = map[string]string{
 	"backup/s3store.ExampleNew":    "an S3 server",
 	"bootsrv/s3content.ExampleNew": "an S3 server",
@@ -51,51 +49,48 @@ func (p publicPackage) hasExample(name string) bool {
 	return slices.ContainsFunc(p.examples, func(e *doc.Example) bool { return e.Name == name })
 }
 
-func readPublicPackages(t *testing.T) (packages []publicPackage) {
-	const root = "../../.."
-	err := filepath.WalkDir(root, func(dir string, entry fs.DirEntry, err error) error {
-		if err != nil || !entry.IsDir() {
-			return err
+// listPublicPackages returns the documentation of all packages, except internal ones and commands.
+func listPublicPackages(t *testing.T) (packages []publicPackage) {
+	private := regexp.MustCompile(`(^|/)(internal|testdata)/`)
+	filesByDir := map[string][]goFile{}
+	for _, file := range listGoFiles(t) {
+		if dir := path.Dir(file.name); !private.MatchString(file.name) {
+			filesByDir[dir] = append(filesByDir[dir], file)
 		}
-		if slices.Contains([]string{"internal", "testdata", ".git"}, entry.Name()) {
-			return fs.SkipDir
+	}
+
+	isMain := func(file goFile) bool { return file.syntax.Name.Name == "main" }
+	for dir, files := range filesByDir {
+		if slices.ContainsFunc(files, isMain) { // the comment of a command is its manual
+			continue
 		}
-		paths, err := filepath.Glob(dir + "/*.go")
-		require.NoError(t, err)
-		var p publicPackage
-		p.dir, err = filepath.Rel(root, dir)
-		require.NoError(t, err)
-		for _, path := range paths {
-			file := parseWithComments(t, path)
-			switch {
-			case file.Name.Name == "main": // the comment of a command is its manual
-				return nil
-			case strings.HasSuffix(path, "_test.go"):
-				p.examples = append(p.examples, doc.Examples(file)...)
-			default:
-				p.comment += file.Doc.Text()
+
+		p := publicPackage{dir: dir}
+		for _, file := range files {
+			if strings.HasSuffix(file.name, "_test.go") {
+				p.examples = append(p.examples, parseExamples(t, file)...)
+			} else {
+				p.comment += file.syntax.Doc.Text()
 			}
 		}
-		if len(paths) > 0 {
-			packages = append(packages, p)
-		}
-		return nil
-	})
-	require.NoError(t, err)
+		packages = append(packages, p)
+	}
+
 	require.NotEmpty(t, packages)
 	return packages
 }
 
-func parseWithComments(t *testing.T, path string) *ast.File {
-	text, err := os.ReadFile(path)
-	require.NoError(t, err)
-	if strings.HasSuffix(path, "_test.go") {
-		// go/doc does not resolve the names of a file with one Example and no test.
-		text = append(text, "func Test() {}\n"...)
+// parseExamples parses a test file again, because go/doc needs resolved identifiers.
+func parseExamples(t *testing.T, file goFile) []*doc.Example {
+	if !strings.Contains(file.text, "func Example") {
+		return nil
 	}
-	file, err := parser.ParseFile(token.NewFileSet(), path, text, parser.ParseComments)
+
+	// go/doc does not resolve the names of a file with one Example and no test.
+	text := file.text + "func Test() {}\n"
+	syntax, err := parser.ParseFile(token.NewFileSet(), file.name, text, parser.ParseComments)
 	require.NoError(t, err)
-	return file
+	return doc.Examples(syntax)
 }
 
 // listFunctions returns the names of a file's functions, without the methods.
@@ -110,15 +105,16 @@ func listFunctions(file *ast.File) (names []string) {
 
 // An Example may declare a type with methods, because Go allows no method inside a function.
 func TestExamplesCanBePastedIntoAnotherModule(t *testing.T) {
-	for _, p := range readPublicPackages(t) {
+	for _, p := range listPublicPackages(t) {
 		for _, e := range p.examples {
 			name := p.dir + ".Example" + e.Name
 			assert.Equal(t, examplesWithoutOutput[name] == "", e.Output != "",
 				"%s needs either an Output comment or a row in examplesWithoutOutput", name)
 			if e.Play == nil {
-				t.Errorf("%s is no whole program: use a _test package, and no name of another file", name)
+				t.Errorf("%s is not self-contained: use a _test package, and nothing from another file", name)
 				continue
 			}
+
 			assert.Equal(t, []string{"main"}, listFunctions(e.Play), "%s calls a helper: inline it", name)
 			for node := range ast.Preorder(e.Play) {
 				if literal, ok := node.(*ast.BasicLit); ok {
@@ -133,11 +129,13 @@ func TestExamplesCanBePastedIntoAnotherModule(t *testing.T) {
 }
 
 func TestOperationsAndFirstLevelPackagesHaveExamples(t *testing.T) {
-	operations := listFunctions(parseWithComments(t, "../../../ncn/operations.go"))
+	file, err := parser.ParseFile(token.NewFileSet(), root+"/ncn/operations.go", nil, 0)
+	require.NoError(t, err)
+	operations := listFunctions(file)
 	operations = slices.DeleteFunc(operations, func(name string) bool { return !token.IsExported(name) })
 	require.Subset(t, operations, []string{"Wipe", "Reboot"})
 
-	for _, p := range readPublicPackages(t) {
+	for _, p := range listPublicPackages(t) {
 		required := requiredExamples[p.dir]
 		if p.dir == "ncn" {
 			required = slices.Concat(required, operations)
@@ -145,6 +143,7 @@ func TestOperationsAndFirstLevelPackagesHaveExamples(t *testing.T) {
 		for _, name := range required {
 			assert.True(t, p.hasExample(name), "%s lacks Example%s", p.dir, name)
 		}
+
 		if p.isFirstLevel() {
 			hasOutput := func(e *doc.Example) bool { return e.Output != "" }
 			assert.True(t, slices.ContainsFunc(p.examples, hasOutput), "%s has no Example that runs", p.dir)
@@ -155,12 +154,13 @@ func TestOperationsAndFirstLevelPackagesHaveExamples(t *testing.T) {
 // In a terminal, go doc prints no Examples. So an overview shows one snippet, and names them.
 func TestPackageCommentsAreOverviews(t *testing.T) {
 	exampleName := regexp.MustCompile(`\bExample([A-Z_]\w*)`)
-	for _, p := range readPublicPackages(t) {
+	for _, p := range listPublicPackages(t) {
 		if p.dir == "examples/lab" { // the manual of the command lab
 			continue
 		}
 		assert.LessOrEqual(t, len(strings.Fields(p.comment)), 350,
 			"the comment of %s has too many words: move details to their symbol, or to a guide", p.dir)
+
 		named := exampleName.FindAllStringSubmatch(p.comment, -1)
 		for _, match := range named {
 			assert.True(t, p.hasExample(match[1]), "the comment of %s names the missing %s", p.dir, match[0])

@@ -2,12 +2,7 @@ package deptest_test
 
 import (
 	"go/ast"
-	"go/parser"
-	"go/token"
 	"go/types"
-	"io/fs"
-	"os"
-	"path"
 	"strings"
 	"testing"
 
@@ -49,19 +44,15 @@ func uncheckedClusters() map[string]string {
 // A scenario on a cluster from fakes.New would pass even if it turned off every master.
 func TestScenariosCheckTheInvariants(t *testing.T) {
 	allowed, unused := uncheckedClusters(), uncheckedClusters()
-	const root = "../../.."
 
-	require.NoError(t, fs.WalkDir(os.DirFS(root), ".", func(name string, _ fs.DirEntry, err error) error {
+	for _, file := range listGoFiles(t) {
+		name := file.name
 		isTestCode := strings.HasSuffix(name, "_test.go") || strings.HasPrefix(name, "internal/test/")
-		if err != nil || path.Ext(name) != ".go" || !isTestCode {
-			return err
-		}
-		file, err := parser.ParseFile(token.NewFileSet(), path.Join(root, name), nil, parser.SkipObjectResolution)
-		if err != nil {
-			return err
+		if !isTestCode {
+			continue
 		}
 
-		for _, function := range listUsersOfFakesNew(file) {
+		for _, function := range listUsersOfFakesNew(file.syntax) {
 			place := name + " " + function
 			for dir := range allowed {
 				if strings.HasSuffix(dir, "/") && strings.HasPrefix(name, dir) {
@@ -74,8 +65,8 @@ func TestScenariosCheckTheInvariants(t *testing.T) {
 					"rig.NewClusterWithViolations", place)
 			}
 		}
-		return nil
-	}))
+	}
+
 	require.Empty(t, unused, "remove these places from the list")
 }
 
@@ -95,7 +86,7 @@ func listUsersOfFakesNew(file *ast.File) (functions []string) {
 		}
 		for node := range ast.Preorder(declaration) {
 			selector, ok := node.(*ast.SelectorExpr)
-			if ok && types.ExprString(selector) == fakes+".New" {
+			if ok && selector.Sel.Name == "New" && types.ExprString(selector.X) == fakes {
 				functions = append(functions, name)
 			}
 		}

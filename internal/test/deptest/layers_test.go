@@ -8,7 +8,6 @@ import (
 	"go/types"
 	"io"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -17,7 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-const ncnDir = "../../../ncn"
+const ncnDir = root + "/ncn"
 
 type layer struct {
 	name  string
@@ -35,6 +34,7 @@ func TestNoFileOfNCNUsesAHigherLayer(t *testing.T) {
 		require.NoError(t, err)
 		files = append(files, file)
 	}
+
 	config := types.Config{Importer: newImporterForNCN(t, fset)}
 	info := types.Info{Uses: map[*ast.Ident]types.Object{}}
 	pkg, err := config.Check("ncn", fset, files, &info)
@@ -52,15 +52,16 @@ func TestNoFileOfNCNUsesAHigherLayer(t *testing.T) {
 // readDocumentedLayers returns the layer of each file, from the table in
 // docs/design/architecture.md.
 func readDocumentedLayers(t *testing.T) map[string]layer {
-	page, err := os.ReadFile("../../../docs/design/architecture.md")
+	page, err := os.ReadFile(root + "/docs/design/architecture.md")
 	require.NoError(t, err)
 	_, table, _ := strings.Cut(string(page), "| Layer | Files |")
 	table, _, _ = strings.Cut(table, "\n\n")
+
 	layers := map[string]layer{}
 	for depth, row := range regexp.MustCompile(`(?m)^\| (\w+) \| (.*?) \|`).FindAllStringSubmatch(table, -1) {
 		for pattern := range strings.FieldsSeq(strings.ReplaceAll(row[2], "`", "")) {
 			for _, name := range listSourcesOfNCN(t, pattern) {
-				layers[name] = layer{row[1], depth}
+				layers[name] = layer{name: row[1], depth: depth}
 			}
 		}
 	}
@@ -70,6 +71,7 @@ func readDocumentedLayers(t *testing.T) map[string]layer {
 func listSourcesOfNCN(t *testing.T, pattern string) (sources []string) {
 	names, err := filepath.Glob(filepath.Join(ncnDir, pattern+".go"))
 	require.NoError(t, err)
+
 	for _, name := range names {
 		if !strings.HasSuffix(name, "_test.go") {
 			sources = append(sources, name)
@@ -79,15 +81,13 @@ func listSourcesOfNCN(t *testing.T, pattern string) (sources []string) {
 	return sources
 }
 
+// newImporterForNCN imports the dependencies of package ncn from the build cache.
 func newImporterForNCN(t *testing.T, fset *token.FileSet) types.Importer {
-	list := exec.Command("go", "list", "-export", "-deps", "-f", "{{.ImportPath}} {{.Export}}", ncnDir)
-	list.Stderr = t.Output()
-	out, err := list.Output()
-	require.NoError(t, err)
 	exports := map[string]string{}
-	for line := range strings.Lines(string(out)) {
+	for line := range strings.Lines(goList(t, "-export", "-deps", "-f", "{{.ImportPath}} {{.Export}}", "./ncn")) {
 		path, export, _ := strings.Cut(strings.TrimSpace(line), " ")
 		exports[path] = export
 	}
+
 	return importer.ForCompiler(fset, "gc", func(path string) (io.ReadCloser, error) { return os.Open(exports[path]) })
 }

@@ -2,7 +2,6 @@ package deptest_test
 
 import (
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -18,30 +17,28 @@ const oldestKubernetes = "v0.34.0"
 // The workspace builds with the highest version that any of its modules requires, so a nested
 // module could hide the oldest version from all tests.
 func TestWorkspaceUsesTheOldestKubernetes(t *testing.T) {
-	libraries := []string{"k8s.io/api", "k8s.io/apimachinery", "k8s.io/client-go"}
-	list := exec.Command("go", append([]string{"list", "-m", "-f", "{{.Version}}"}, libraries...)...)
-	list.Stderr = t.Output()
-	out, err := list.Output()
-	require.NoError(t, err)
-	require.Equal(t, []string{oldestKubernetes, oldestKubernetes, oldestKubernetes}, strings.Fields(string(out)),
-		"versions of %s; go mod graph shows which module requires a newer one", libraries)
+	for _, library := range []string{"k8s.io/api", "k8s.io/apimachinery", "k8s.io/client-go"} {
+		t.Run(library, func(t *testing.T) {
+			version := strings.TrimSpace(goList(t, "-m", "-f", "{{.Version}}", library))
+
+			require.Equal(t, oldestKubernetes, version, "go mod graph shows which module requires a newer version")
+		})
+	}
 }
 
 // Go would raise the api module of a program's embedded etcd, but not its server, which then no
 // longer compiles.
 func TestWorkspaceUsesTheEtcdOfTheOldestKubernetes(t *testing.T) {
-	list := exec.Command("go", "list", "-m", "-f", "{{.Version}}", "go.etcd.io/etcd/api/v3")
-	list.Stderr = t.Output()
-	out, err := list.Output()
-	require.NoError(t, err)
-	require.Regexp(t, `^v3\.6\.`, string(out))
+	version := goList(t, "-m", "-f", "{{.Version}}", "go.etcd.io/etcd/api/v3")
+
+	require.Regexp(t, `^v3\.6\.`, version)
 }
 
 // A controller imports only package power, which links nothing of Kubernetes. The requirements of
 // both public modules must not raise its Kubernetes libraries: controller-runtime compiles only
 // with the client-go of its own release.
 func TestPowerOnly(t *testing.T) {
-	root, err := filepath.Abs("../../..")
+	checkout, err := filepath.Abs(root)
 	require.NoError(t, err)
 	dir := t.TempDir()
 	addImport := func(file, path string) {
@@ -67,22 +64,21 @@ func TestPowerOnly(t *testing.T) {
 	before := listKubernetes()
 	require.Contains(t, before, "k8s.io/client-go v0.34.1\n")
 
-	runCommand(t, dir, "go", "mod", "edit", "-require="+module+"@v0.1.0", "-replace="+module+"="+root)
+	runCommand(t, dir, "go", "mod", "edit", "-require="+module+"@v0.1.0", "-replace="+module+"="+checkout)
 	addImport("power.go", module+"/power")
 	require.Equal(t, before, listKubernetes(), "after importing power")
 
 	examples := module + "/examples"
-	runCommand(t, dir, "go", "mod", "edit", "-require="+examples+"@v0.1.0", "-replace="+examples+"="+root+"/examples")
+	runCommand(t, dir, "go", "mod", "edit", "-require="+examples+"@v0.1.0",
+		"-replace="+examples+"="+checkout+"/examples")
 	addImport("api.go", examples+"/server/api")
 	require.Equal(t, before, listKubernetes(), "after importing the REST API")
 }
 
 // A program may upgrade the library without examples, and internal packages change in any release.
 func TestExamplesUseOnlyThePublicAPI(t *testing.T) {
-	list := exec.Command("go", "list", "-f", `{{join .Imports "\n"}}`, module+"/examples/...")
-	list.Stderr = t.Output()
-	out, err := list.Output()
-	require.NoError(t, err)
-	require.Contains(t, string(out), module+"/ncn\n")
-	require.NotContains(t, string(out), module+"/internal/")
+	imports := goList(t, "-f", `{{join .Imports "\n"}}`, module+"/examples/...")
+
+	require.Contains(t, imports, module+"/ncn\n")
+	require.NotContains(t, imports, module+"/internal/")
 }
