@@ -31,11 +31,13 @@ const (
 func listPublicPackages(t *testing.T) (listings []*listing) {
 	t.Helper()
 	require.NoError(t, deptest.DependOnTree(root))
+
 	const format = "{{if .GoFiles}}{{.ImportPath}} {{.Export}}{{end}}"
 	list := exec.CommandContext(t.Context(), "go", "list", "-C", root, "-export", "-f", format, "./...")
 	list.Stderr = t.Output()
 	out, err := list.Output()
 	require.NoError(t, err)
+
 	for line := range strings.Lines(string(out)) {
 		path, file, _ := strings.Cut(strings.TrimSpace(line), " ")
 		if isInternal(path) {
@@ -46,6 +48,7 @@ func listPublicPackages(t *testing.T) (listings []*listing) {
 		require.NoError(t, err)
 		listings = append(listings, listAPI(pkg))
 	}
+
 	require.NotEmpty(t, listings)
 	return listings
 }
@@ -59,11 +62,13 @@ func TestListingIsCurrent(t *testing.T) {
 	if *update {
 		require.NoError(t, os.WriteFile(listingFile, []byte(current), 0o644))
 	}
+
 	text, err := os.ReadFile(listingFile)
 	require.NoError(t, err)
 	if string(text) == current {
 		return
 	}
+
 	listed := strings.Split(strings.TrimSpace(string(text)), "\n")
 	changes := slices.Concat(markMissing("- ", listed, lines), markMissing("+ ", lines, listed))
 	t.Errorf("api.txt is stale; if these changes are intended, run make api:\n%s", strings.Join(changes, "\n"))
@@ -109,6 +114,7 @@ func listSource(t *testing.T, declarations string) *listing {
 		require.NoError(t, err)
 		return pkg
 	}
+
 	hidden := check(module+"/internal/hidden", `package hidden
 		type S struct{ F int }
 		type I interface{ M() }`, nil)
@@ -132,6 +138,7 @@ func TestListingHasEachKindOfDeclaration(t *testing.T) {
 		func (Base) Own()
 		type inner struct{ Promoted int }
 		func (*inner) Inherited()`)
+
 	require.Equal(t, []string{
 		`pkg p, const Red Color = "red"`,
 		"pkg p, func F[T any](string, func(T) bool, ...int) (int, error)",
@@ -155,20 +162,23 @@ func TestListingHasEachKindOfDeclaration(t *testing.T) {
 }
 
 func TestInternalTypesAreFoundInEveryPosition(t *testing.T) {
-	for _, declarations := range []string{
-		"type T = hidden.S",
-		"type T hidden.S",
-		"type T struct{ *hidden.S }",
-		"type T struct{ F map[string][]hidden.S }",
-		"type T interface{ hidden.I }",
-		"type T func(*hidden.S)",
-		"type T int; func (T) M() hidden.S",
-		"type s = hidden.S; func F(s)",
-		"type i = hidden.I; type T struct{ i }",
-		"type box[E any] struct{}; var V box[hidden.S]",
-		"func F[T hidden.I]() {}",
-		"var V chan hidden.S",
-	} {
-		require.Len(t, listSource(t, declarations).leaks, 1, declarations)
+	tests := map[string]string{
+		"alias":              "type T = hidden.S",
+		"underlying type":    "type T hidden.S",
+		"embedded pointer":   "type T struct{ *hidden.S }",
+		"element of a field": "type T struct{ F map[string][]hidden.S }",
+		"embedded interface": "type T interface{ hidden.I }",
+		"parameter":          "type T func(*hidden.S)",
+		"method result":      "type T int; func (T) M() hidden.S",
+		"unexported alias":   "type s = hidden.S; func F(s)",
+		"promoted method":    "type i = hidden.I; type T struct{ i }",
+		"type argument":      "type box[E any] struct{}; var V box[hidden.S]",
+		"constraint":         "func F[T hidden.I]() {}",
+		"channel element":    "var V chan hidden.S",
+	}
+	for name, declarations := range tests {
+		t.Run(name, func(t *testing.T) {
+			require.Len(t, listSource(t, declarations).leaks, 1)
+		})
 	}
 }

@@ -21,7 +21,7 @@ import (
 
 func TestExpiredDeadlineIsTimeoutInEveryPackage(t *testing.T) {
 	const node = "ncn-w001"
-	for name, call := range map[string]func(context.Context, *fakes.Cluster) error{
+	tests := map[string]func(context.Context, *fakes.Cluster) error{
 		"ncn":  func(ctx context.Context, c *fakes.Cluster) error { return ncn.Reboot(ctx, c.Site().Host(node)) },
 		"kube": func(ctx context.Context, c *fakes.Cluster) error { return kube.Drain(ctx, c.Kube(), node) },
 		"crus": func(ctx context.Context, c *fakes.Cluster) error { return crus.Run(ctx, newSession(c)) },
@@ -38,7 +38,8 @@ func TestExpiredDeadlineIsTimeoutInEveryPackage(t *testing.T) {
 			_, err := etcd.AddMemberIfAbsent(ctx, c.Etcd(), "https://10.0.0.9:2380", 0)
 			return err
 		},
-	} {
+	}
+	for name, call := range tests {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				cluster := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 2, Compute: 1})
@@ -54,7 +55,7 @@ func TestExpiredDeadlineIsTimeoutInEveryPackage(t *testing.T) {
 }
 
 func TestDeadlineAfterADisruptionIsTemporaryOnlyWithAnID(t *testing.T) {
-	for name, tc := range map[string]struct {
+	tests := map[string]struct {
 		hangsIn   ncn.Phase
 		option    ncn.Option
 		noJournal bool
@@ -65,7 +66,8 @@ func TestDeadlineAfterADisruptionIsTemporaryOnlyWithAnID(t *testing.T) {
 		"rebooted":                   {hangsIn: ncn.Booted, want: lifecycle.Incomplete},
 		"rebooted without a journal": {hangsIn: ncn.Booted, noJournal: true, want: lifecycle.Incomplete},
 		"rebooted with an ID":        {hangsIn: ncn.Booted, option: ncn.WithID("ticket"), want: lifecycle.Timeout},
-	} {
+	}
+	for name, tc := range tests {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				site := fakes.NewCluster(t, fakes.Layout{Workers: 2}).Site()
@@ -111,6 +113,7 @@ func newSession(c *fakes.Cluster) crus.Session {
 	node := c.Compute().Nodes()[0]
 	c.Compute().CreateGroup("all", node)
 	c.Compute().CreateBOSTemplate("new", "all")
+
 	spec := crus.Spec{Nodes: node, UpgradeStepSize: 1, UpgradeTemplateID: "new"}
 	return crus.Session{Spec: spec, Boot: c.BOS(), WLM: c.Slurm(), Journal: c.Journal()}
 }

@@ -30,8 +30,9 @@ func TestZeroDurationIsTheDefaultAndNegativeIsInvalid(t *testing.T) {
 			return power.Cycle(fakes.AllowUnsafe(ctx), c.Power(), power.BMC{Host: c.Machine(node).BMC()}, option(d))
 		}
 	}
+	withFixedPollInterval := func(d time.Duration) power.Option { return power.WithPollInterval(d, d) }
 
-	for name, call := range map[string]call{
+	tests := map[string]call{
 		"kube.WithTimeout":            cordon(kube.WithTimeout),
 		"kube.WithPollInterval":       cordon(kube.WithPollInterval),
 		"kube.WithRecreateDelay":      cordon(kube.WithRecreateDelay),
@@ -39,7 +40,7 @@ func TestZeroDurationIsTheDefaultAndNegativeIsInvalid(t *testing.T) {
 		"power.WithRetryInterval":     cycle(power.WithRetryInterval),
 		"power.WithSettleTime":        cycle(power.WithSettleTime),
 		"power.WithSoftShutdownFirst": cycle(power.WithSoftShutdownFirst),
-		"power.WithPollInterval":      cycle(func(d time.Duration) power.Option { return power.WithPollInterval(d, d) }),
+		"power.WithPollInterval":      cycle(withFixedPollInterval),
 		"ncn.Site": func(ctx context.Context, c *fakes.Cluster, d time.Duration) error {
 			site := c.Site()
 			site.Timeouts.Boot = d
@@ -56,7 +57,8 @@ func TestZeroDurationIsTheDefaultAndNegativeIsInvalid(t *testing.T) {
 			jobs.PollInterval = d
 			return jobs.Run(ctx, session.Spec)
 		},
-	} {
+	}
+	for name, call := range tests {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				layout := fakes.Layout{Workers: 2, Compute: 1}

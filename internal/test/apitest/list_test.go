@@ -39,6 +39,7 @@ func listAPI(pkg *types.Package) *listing {
 			l.addType(object)
 		}
 	}
+
 	slices.Sort(l.lines)
 	return l
 }
@@ -48,6 +49,7 @@ func (l *listing) addf(format string, args ...any) {
 	if name == module {
 		name = l.pkg.Name()
 	}
+
 	line := "pkg " + name + ", " + fmt.Sprintf(format, args...)
 	l.lines = append(l.lines, line)
 	if l.sawInternal {
@@ -72,6 +74,7 @@ func (l *listing) addType(object *types.TypeName) {
 		l.addf("type %s%s = %s", object.Name(), l.formatTypeParams(alias.TypeParams()), l.formatType(alias.Rhs()))
 		return
 	}
+
 	named := object.Type().(*types.Named)
 	params := l.formatTypeParams(named.TypeParams())
 	switch underlying := named.Underlying().(type) {
@@ -84,10 +87,12 @@ func (l *listing) addType(object *types.TypeName) {
 	default:
 		text := l.formatType(underlying)
 		if l.sawInternal && isFunctionalOption(named) {
-			text, l.sawInternal = "(opaque)", false
+			text = "(opaque)"
+			l.sawInternal = false
 		}
 		l.addf("type %s%s %s", object.Name(), params, text)
 	}
+
 	l.addMethods(named)
 }
 
@@ -102,6 +107,7 @@ func (l *listing) addInterface(name, params string, t *types.Interface) {
 		l.addf("type %s%s %s", name, params, l.formatType(t))
 		return
 	}
+
 	isSealed := false
 	for method := range t.Methods() {
 		isSealed = isSealed || !method.Exported()
@@ -111,6 +117,7 @@ func (l *listing) addInterface(name, params string, t *types.Interface) {
 	} else {
 		l.addf("type %s%s interface", name, params)
 	}
+
 	for method := range t.Methods() {
 		if method.Exported() {
 			l.noteDeclaration(method)
@@ -119,7 +126,7 @@ func (l *listing) addInterface(name, params string, t *types.Interface) {
 	}
 }
 
-// noteDeclaration notices a member that an internal package declares, as after "type T internal.T".
+// noteDeclaration flags a member that an internal package declares, as after "type T internal.T".
 func (l *listing) noteDeclaration(member types.Object) { l.qualify(member) }
 
 // addFields adds the exported fields, and those that unexported embedded structs promote.
@@ -148,6 +155,7 @@ func (l *listing) addMethods(t *types.Named) {
 		if !method.Exported() || isPromotedByExportedField(t, selection.Index()) {
 			continue
 		}
+
 		receiver := t.Obj().Name()
 		if ofValue.Lookup(method.Pkg(), method.Name()) == nil {
 			receiver = "*" + receiver
@@ -198,6 +206,7 @@ func (l *listing) formatType(t types.Type) string {
 	case *types.Signature:
 		return "func" + l.formatSignature(t)
 	}
+
 	return types.TypeString(t, func(pkg *types.Package) string {
 		if pkg == l.pkg {
 			return ""
@@ -218,6 +227,7 @@ func (l *listing) formatSignature(t *types.Signature) string {
 	for result := range t.Results().Variables() {
 		results = append(results, l.formatType(result.Type()))
 	}
+
 	text := "(" + strings.Join(params, ", ") + ")"
 	if len(results) == 1 {
 		return text + " " + results[0]

@@ -111,14 +111,15 @@ func TestZeroArgumentsDoNotPanic(t *testing.T) {
 }
 
 func TestZeroValuesDoNotPanic(t *testing.T) {
-	for _, value := range []any{
+	zeroValues := []any{
 		new(lifecycle.Error), new(lifecycle.StateError), new(lifecycle.OptionError), new(lifecycle.ExitError),
 		new(lifecycle.Secret), new(lifecycle.StaticCredentials), new(lifecycle.StaticInventory),
 		new(bss.Params), new(bss.Image), new(backup.Manifest), new(etcd.Member), new(power.BMC),
 		new(kube.Inventory), new(kube.Policy), new(kube.Prediction), new(kube.Selector), new(kube.StuckError),
 		new(kube.Node), new(kube.Pod), new(journal.Dir), new(job.Status), new(job.Preview),
 		new(crus.NodesError), new(crus.Selection), new(rollout.Policy),
-	} {
+	}
+	for _, value := range zeroValues {
 		t.Run(fmt.Sprintf("%T", value), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				valid := newValidArguments()
@@ -147,36 +148,14 @@ func newValidArguments() []any {
 // callWithZeros returns the results of the last call, in which all arguments but the context are
 // zero. A variadic parameter gets one zero element, such as a nil option.
 func callWithZeros(t *testing.T, name string, f reflect.Value, valid []any) (results []reflect.Value) {
-	count := f.Type().NumIn()
-	for zeroed := range count + 1 {
-		var args []reflect.Value
-		hasNilClient := false
-		for i := range count {
-			in := f.Type().In(i)
-			if f.Type().IsVariadic() && i == count-1 {
-				in = in.Elem()
-			}
-			match := slices.IndexFunc(valid, func(v any) bool { return reflect.TypeOf(v).AssignableTo(in) })
-			isZeroed := i == zeroed || zeroed == count
-			isContext := in == reflect.TypeFor[context.Context]()
-			arg := reflect.Zero(in)
-			switch {
-			case isContext:
-				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-				t.Cleanup(cancel)
-				arg = reflect.ValueOf(ctx)
-			case match >= 0 && !isZeroed:
-				arg = reflect.ValueOf(valid[match])
-			case match >= 0 && in.Kind() == reflect.Interface:
-				hasNilClient = true
-			}
-			args = append(args, arg)
-		}
+	for zeroed := range f.Type().NumIn() + 1 {
+		args, hasNilClient := buildArguments(t, f.Type(), valid, zeroed)
 
 		if err := guard.Call(name, func() error { results = f.Call(args); return nil }); err != nil {
 			t.Errorf("argument %d is zero: %v", zeroed, err)
 			return nil
 		}
+
 		last := len(results) - 1
 		if hasNilClient && last >= 0 && results[last].Type() == reflect.TypeFor[error]() {
 			if err, _ := results[last].Interface().(error); lifecycle.KindOf(err) != lifecycle.Invalid {
@@ -185,6 +164,34 @@ func callWithZeros(t *testing.T, name string, f reflect.Value, valid []any) (res
 		}
 	}
 	return results
+}
+
+// buildArguments returns valid arguments where it has any, except that the one at index zeroed is
+// zero. If that index is past the last parameter, all but the context are zero.
+func buildArguments(t *testing.T, f reflect.Type, valid []any, zeroed int) (args []reflect.Value, hasNilClient bool) {
+	count := f.NumIn()
+	for i := range count {
+		in := f.In(i)
+		if f.IsVariadic() && i == count-1 {
+			in = in.Elem()
+		}
+		match := slices.IndexFunc(valid, func(v any) bool { return reflect.TypeOf(v).AssignableTo(in) })
+		isZeroed := i == zeroed || zeroed == count
+
+		arg := reflect.Zero(in)
+		switch {
+		case in == reflect.TypeFor[context.Context]():
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			t.Cleanup(cancel)
+			arg = reflect.ValueOf(ctx)
+		case match >= 0 && !isZeroed:
+			arg = reflect.ValueOf(valid[match])
+		case match >= 0 && in.Kind() == reflect.Interface:
+			hasNilClient = true
+		}
+		args = append(args, arg)
+	}
+	return args, hasNilClient
 }
 
 // listClientMethods returns the methods of v that take a context.
