@@ -14,8 +14,10 @@ import (
 
 const root = "../../.."
 
+// runShell runs a script in the root of the repository, with additional environment variables.
 func runShell(t *testing.T, script string, env ...string) (out string, passed bool) {
 	require.NoError(t, deptest.DependOnTree(root))
+
 	cmd := exec.CommandContext(t.Context(), "bash", "-o", "pipefail", "-c", script)
 	cmd.Dir = root
 	cmd.Env = append(os.Environ(), env...)
@@ -23,7 +25,7 @@ func runShell(t *testing.T, script string, env ...string) (out string, passed bo
 	return strings.TrimSpace(string(text)), err == nil
 }
 
-// stubPrograms returns a setting of PATH whose make does nothing, and fails for the given target.
+// stubPrograms returns a PATH setting with a make that does nothing, and fails for one target.
 func stubPrograms(t *testing.T, failing string) string {
 	t.Helper()
 	bin := t.TempDir()
@@ -33,6 +35,7 @@ case " $* " in
 *" ` + failing + ` "*) exit 1 ;;
 " -u ") echo 0 ;;
 esac`
+
 	for _, name := range []string{"make", "go", "apt-get", "id"} {
 		require.NoError(t, os.WriteFile(filepath.Join(bin, name), []byte(program), 0o755))
 	}
@@ -41,21 +44,28 @@ esac`
 
 func TestFailureInAnyLaneFailsTheRun(t *testing.T) {
 	for _, part := range []string{"demo", "kubelets", "random-faults"} {
-		out, passed := runShell(t, "bash .ci/run", stubPrograms(t, part), "LIFECYCLE_SHARED=/")
-		require.False(t, passed, out)
-		require.Contains(t, out, part+" FAILED")
+		t.Run(part, func(t *testing.T) {
+			out, passed := runShell(t, "bash .ci/run", stubPrograms(t, part), "LIFECYCLE_SHARED=/")
+
+			require.False(t, passed, out)
+			require.Contains(t, out, part+" FAILED")
+		})
 	}
 }
 
 func TestEachListedPartRunsOnce(t *testing.T) {
 	for _, command := range []string{"bash .ci/run", "bash .ci/run --all"} {
-		list, _ := runShell(t, command+" --list")
-		require.NotEmpty(t, list)
-		out, passed := runShell(t, command, stubPrograms(t, "none"), "LIFECYCLE_SHARED=/")
-		require.True(t, passed, out)
-		for line := range strings.Lines(list) {
-			require.Equal(t, 1, strings.Count(out, "=== "+strings.Fields(line)[0]+" took"), line)
-		}
+		t.Run(command, func(t *testing.T) {
+			list, _ := runShell(t, command+" --list")
+			require.NotEmpty(t, list)
+
+			out, passed := runShell(t, command, stubPrograms(t, "none"), "LIFECYCLE_SHARED=/")
+
+			require.True(t, passed, out)
+			for line := range strings.Lines(list) {
+				require.Equal(t, 1, strings.Count(out, "=== "+strings.Fields(line)[0]+" took"), line)
+			}
+		})
 	}
 }
 
@@ -82,37 +92,48 @@ func TestMisspelledLevelIsRejected(t *testing.T) {
 
 func TestLastLineNamesAllThatWasSkipped(t *testing.T) {
 	path := stubPrograms(t, "mutants")
-	for args, want := range map[string]struct {
-		end    string
-		passed bool
+	tests := map[string]struct {
+		args, wantEnd string
+		wantFailure   bool
 	}{
-		"":                             {"skipped: govulncheck", true},
-		"demo":                         {"skipped: nothing", true},
-		"--all lint mutants vm-reboot": {"skipped: govulncheck, vm-reboot", false},
-		"demo misspelled":              {"make demo", false}, // the list of parts
-	} {
-		out, passed := runShell(t, "bash .ci/run "+args, path, "LIFECYCLE_SHARED=/")
-		require.Equal(t, want.passed, passed, out)
-		require.True(t, strings.HasSuffix(out, want.end), out)
+		"default parts":   {args: "", wantEnd: "skipped: govulncheck"},
+		"nothing skipped": {args: "demo", wantEnd: "skipped: nothing"},
+		"part after a failure": {
+			args: "--all lint mutants vm-reboot", wantEnd: "skipped: govulncheck, vm-reboot", wantFailure: true,
+		},
+		"unknown part prints the list": {args: "demo misspelled", wantEnd: "make demo", wantFailure: true},
+	}
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			out, passed := runShell(t, "bash .ci/run "+tt.args, path, "LIFECYCLE_SHARED=/")
+
+			require.Equal(t, tt.wantFailure, !passed, out)
+			require.True(t, strings.HasSuffix(out, tt.wantEnd), out)
+		})
 	}
 }
 
-func TestReportOfScenes(t *testing.T) {
-	for scene, want := range map[string]struct {
-		text   string
-		passed bool
+// .ci/report shows why a test failed or was skipped, and fails if RUN selects no test.
+func TestReportShowsEachOutcome(t *testing.T) {
+	const script = `go test -vet=off -v -run "$RUN" ./internal/test/citest/testdata/outcomes | bash .ci/report`
+	tests := map[string]struct {
+		run, wantText string
+		wantFailure   bool
 	}{
-		"TestNode/passes":         {"ok", true},
-		"TestNode/skips":          {"SKIPPED QEMU", true},
-		"TestNode/(passes|fails)": {"the reason", false},
-		"TestNode/(passes|exits)": {"the last words", false},
-		"TestNode/misspelled":     {"RUN", false},
-		"TestMisspelled":          {"RUN", false},
-	} {
-		const script = `go test -vet=off -v -run "$RUN" ./internal/test/citest/testdata/scenes | bash .ci/report`
-		out, passed := runShell(t, script, "RUN="+scene, "VERBOSE=")
-		require.Equal(t, want.passed, passed, "%s: %s", scene, out)
-		require.Contains(t, out, want.text, scene)
+		"pass":            {run: "TestNode/passes", wantText: "ok"},
+		"skip":            {run: "TestNode/skips", wantText: "SKIPPED QEMU"},
+		"failure":         {run: "TestNode/(passes|fails)", wantText: "the reason", wantFailure: true},
+		"early exit":      {run: "TestNode/(passes|exits)", wantText: "the last words", wantFailure: true},
+		"unknown subtest": {run: "TestNode/misspelled", wantText: "RUN", wantFailure: true},
+		"unknown test":    {run: "TestMisspelled", wantText: "RUN", wantFailure: true},
+	}
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			out, passed := runShell(t, script, "RUN="+tt.run, "VERBOSE=")
+
+			require.Equal(t, tt.wantFailure, !passed, out)
+			require.Contains(t, out, tt.wantText)
+		})
 	}
 }
 
@@ -120,6 +141,7 @@ func TestToolThatCannotRunFailsTheWorkflow(t *testing.T) {
 	workflow, err := os.ReadFile(root + "/.github/workflows/ci.yml")
 	require.NoError(t, err)
 	require.Contains(t, string(workflow), `REQUIRE_TOOLS: "1"`)
+
 	bin := t.TempDir()
 	const offline = `#!/bin/sh
 [ "$1" != env ] || exec dirname "$0"
@@ -127,14 +149,17 @@ echo 'dial tcp: no such host' >&2
 exit 1`
 	require.NoError(t, os.WriteFile(filepath.Join(bin, "go"), []byte(offline), 0o755))
 	path := "PATH=" + bin + ":" + os.Getenv("PATH")
-	for _, tool := range []string{"golangci", "actionlint", "govulncheck"} {
-		out, passed := runShell(t, "bash .ci/"+tool, path, "REQUIRE_TOOLS=", "LIFECYCLE_SHARED=")
-		require.True(t, passed, out)
-		require.Contains(t, out, "SKIPPED "+tool)
 
-		out, passed = runShell(t, "bash .ci/"+tool, path, "REQUIRE_TOOLS=1", "LIFECYCLE_SHARED=")
-		require.False(t, passed, out)
-		require.Contains(t, out, "FAILED "+tool)
+	for _, tool := range []string{"golangci", "actionlint", "govulncheck"} {
+		t.Run(tool, func(t *testing.T) {
+			out, passed := runShell(t, "bash .ci/"+tool, path, "REQUIRE_TOOLS=", "LIFECYCLE_SHARED=")
+			require.True(t, passed, out)
+			require.Contains(t, out, "SKIPPED "+tool)
+
+			out, passed = runShell(t, "bash .ci/"+tool, path, "REQUIRE_TOOLS=1", "LIFECYCLE_SHARED=")
+			require.False(t, passed, out)
+			require.Contains(t, out, "FAILED "+tool)
+		})
 	}
 }
 
@@ -151,18 +176,22 @@ esac`
 	require.NoError(t, os.WriteFile(filepath.Join(bin, "go"), []byte(scanner), 0o755))
 
 	const clean, vulnerable, unreachable = "exit 0", "exit 3", "echo 'dial tcp: no such host'; exit 1"
-	for name, tt := range map[string]struct {
+	tests := map[string]struct {
 		online, snapshot   string
 		passes, printsDate bool
 	}{
-		"clean online":               {clean, vulnerable, true, false},
-		"vulnerable online":          {vulnerable, clean, false, false},
-		"clean in the snapshot":      {unreachable, clean, true, true},
-		"vulnerable in the snapshot": {unreachable, vulnerable, false, true},
-	} {
-		out, passed := runShell(t, "bash .ci/govulncheck", "PATH="+bin+":"+os.Getenv("PATH"),
-			"LIFECYCLE_SHARED="+shared, "ONLINE="+tt.online, "SNAPSHOT="+tt.snapshot)
-		require.Equal(t, tt.passes, passed, "%s: %s", name, out)
-		require.Equal(t, tt.printsDate, strings.Contains(out, "2026-01-02"), "%s: %s", name, out)
+		"clean online":               {online: clean, snapshot: vulnerable, passes: true},
+		"vulnerable online":          {online: vulnerable, snapshot: clean},
+		"clean in the snapshot":      {online: unreachable, snapshot: clean, passes: true, printsDate: true},
+		"vulnerable in the snapshot": {online: unreachable, snapshot: vulnerable, printsDate: true},
+	}
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			out, passed := runShell(t, "bash .ci/govulncheck", "PATH="+bin+":"+os.Getenv("PATH"),
+				"LIFECYCLE_SHARED="+shared, "ONLINE="+tt.online, "SNAPSHOT="+tt.snapshot)
+
+			require.Equal(t, tt.passes, passed, out)
+			require.Equal(t, tt.printsDate, strings.Contains(out, "2026-01-02"), out)
+		})
 	}
 }
