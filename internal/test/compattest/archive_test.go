@@ -15,13 +15,16 @@ import (
 // packDir returns the files below dir in txtar format: a line "-- name --" precedes each file.
 func packDir(t *testing.T, dir string) (archive []byte) {
 	require.NoError(t, fs.WalkDir(os.DirFS(dir), ".", func(name string, entry fs.DirEntry, err error) error {
-		if err != nil || entry.IsDir() {
-			return err
+		require.NoError(t, err)
+		if entry.IsDir() {
+			return nil
 		}
+
 		data, err := os.ReadFile(filepath.Join(dir, name))
+		require.NoError(t, err)
 		require.True(t, len(data) == 0 || data[len(data)-1] == '\n', "%s is missing a final newline", name)
 		archive = fmt.Appendf(archive, "-- %s --\n%s", name, data)
-		return err
+		return nil
 	}))
 	return archive
 }
@@ -30,13 +33,17 @@ func packDir(t *testing.T, dir string) (archive []byte) {
 func unpackDir(t *testing.T, archive string) string {
 	data, err := os.ReadFile(archive)
 	require.NoError(t, err)
-	files, name := map[string]string{}, ""
+
+	files := map[string]string{}
+	var name string
 	for line := range strings.Lines(string(data)) {
 		if header, ok := strings.CutPrefix(line, "-- "); ok {
-			name, line = strings.TrimSuffix(header, " --\n"), ""
+			name = strings.TrimSuffix(header, " --\n")
+			line = "" // an empty file needs an entry too
 		}
 		files[name] += line
 	}
+
 	dir := t.TempDir()
 	for name, text := range files {
 		path := filepath.Join(dir, name)
@@ -52,6 +59,7 @@ func collectJSONKeys(t *testing.T, dir string) map[string]bool {
 	files, err := filepath.Glob(filepath.Join(dir, "runs", "*.jsonl"))
 	require.NoError(t, err)
 	require.NotEmpty(t, files)
+
 	keys := map[string]bool{}
 	for _, file := range files {
 		data, err := os.ReadFile(file)
