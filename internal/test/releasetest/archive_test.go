@@ -17,6 +17,7 @@ func TestArchiveHasWhatTheGuidesNeed(t *testing.T) {
 	if exec.CommandContext(t.Context(), "bash", "-c", "type goreleaser || type micromamba").Run() != nil {
 		t.Skip("SKIPPED the release archive: neither goreleaser nor micromamba is in PATH")
 	}
+
 	version := readVersion(t)
 	name := "lifecycle_" + version + "_" + runtime.GOOS + "_" + runtime.GOARCH
 

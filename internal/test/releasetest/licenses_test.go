@@ -20,6 +20,7 @@ func newMaintainer(t *testing.T) user {
 	checkout, err := filepath.Abs(root)
 	require.NoError(t, err)
 	t.Setenv("ROOT", checkout)
+
 	u := user{t: t, dir: t.TempDir()}
 	if _, err := os.Stat(u.run("go env GOROOT") + "/LICENSE"); err != nil {
 		t.Skipf("this installation of Go cannot make a release: %v", err)
@@ -43,14 +44,14 @@ func TestReleaseHasTheLicensesOfAllLinkedModules(t *testing.T) {
 			t.Errorf("%s has no text", name)
 		}
 	}
+
 	image := readFile(t, root+"/examples/server/deploy/Containerfile")
 	require.Contains(t, image, "COPY LICENSE THIRD_PARTY_LICENSES ")
 }
 
 func TestModuleWithoutLicenseStopsTheRelease(t *testing.T) {
 	u := newMaintainer(t)
-	files := fstest.MapFS{}
-	for name, text := range map[string]string{
+	texts := map[string]string{
 		"go.mod":             "module app\ngo 1.26\nrequire lib.test v1.0.0\nreplace lib.test => ./lib",
 		"main.go":            "package main\nimport _ `embed`\n//go:embed page/font\nvar font string",
 		"main_darwin.go":     "package main\nimport _ `lib.test/fork/used`",
@@ -63,15 +64,20 @@ func TestModuleWithoutLicenseStopsTheRelease(t *testing.T) {
 		"lib/fork/COPYING":   "terms of the fork",
 		"lib/fork/used/a.go": "package used",
 		"lib/unused/LICENSE": "terms of unused code",
-	} {
+	}
+	files := fstest.MapFS{}
+	for name, text := range texts {
 		files[name] = &fstest.MapFile{Data: []byte(text + "\n")}
 	}
 	require.NoError(t, os.CopyFS(u.dir, files))
 	const collect = `GOWORK=off PLATFORMS='linux/amd64 darwin/arm64' bash "$ROOT/.ci/licenses" .`
 
-	require.ElementsMatch(t, []string{"the font", "the module", "attribution", "the fork"},
-		strings.Split(u.run("set -o pipefail; "+collect+" | sed -n 's/^terms of //p'"), "\n"))
+	// With all licenses in place, the script collects those of the linked code.
+	collected := u.run("set -o pipefail; " + collect + " | sed -n 's/^terms of //p'")
+	want := []string{"the font", "the module", "attribution", "the fork"}
+	require.ElementsMatch(t, want, strings.Split(collected, "\n"))
 
+	// Without the module's own license, it fails.
 	require.NoError(t, os.Remove(u.dir+"/lib/License.md"))
 	cmd := exec.CommandContext(t.Context(), "bash", "-c", collect+" >/dev/null")
 	cmd.Dir = u.dir

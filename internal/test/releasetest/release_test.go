@@ -45,6 +45,7 @@ func (u user) run(command string) string {
 	cmd.Dir = u.dir
 	var stderr bytes.Buffer
 	cmd.Stderr = &stderr
+
 	out, err := cmd.Output()
 	require.NoError(u.t, err, "%s\n%s%s", command, out, &stderr)
 	return strings.TrimSpace(string(out))
@@ -67,44 +68,53 @@ func TestReleaseWorksThroughAProxy(t *testing.T) {
 	if err := exec.Command("git", "-C", root, "ls-files", "--error-unmatch", "go.mod").Run(); err != nil {
 		t.Skipf("not a git checkout: %v", err)
 	}
+
 	require.NoError(t, deptest.DependOnTree(root))
 	version := "v" + readVersion(t)
 	setup := publish(t)
-	dryRun := "-n"
+	dryRun := "-n" // the go command resolves all packages, but compiles nothing
 	if level.IsFull() {
 		dryRun = ""
 	}
 
 	t.Run("the README's programs", func(t *testing.T) {
-		u := user{t, t.TempDir(), setup}
+		u := user{t: t, dir: t.TempDir(), setup: setup}
 		require.NoError(t, os.WriteFile(filepath.Join(u.dir, "readme_test.go"), readmePrograms(t), 0o644))
+
 		u.run("go mod init example.com/readme; go get " + module + "; go mod tidy")
+
 		require.Equal(t, module+" "+version, u.run("go list -m "+module))
 		u.run("go test -count=1 " + dryRun)
 	})
 
 	t.Run("a service that mounts the REST API", func(t *testing.T) {
-		u := user{t, t.TempDir(), setup}
+		u := user{t: t, dir: t.TempDir(), setup: setup}
+
 		u.run("go mod init example.com/service; go get " + module + "/examples/server/api")
+
 		require.Equal(t, module+" "+version, u.run("go list -m "+module),
 			"examples/go.mod must require the library of the same release")
 		u.run("go build " + dryRun + " " + module + "/examples/server/api")
 	})
 
 	t.Run("go install", func(t *testing.T) {
-		u := user{t, t.TempDir(), setup}
+		u := user{t: t, dir: t.TempDir(), setup: setup}
+
 		u.run("go install " + dryRun + " " + module + "/examples/ncnctl@" + version)
 		u.run("go install " + dryRun + " " + module + "/examples/lab/cmd/lab@" + version)
+
 		if level.IsFull() {
 			require.Contains(t, u.run("./ncnctl version"), version)
 		}
 	})
 
 	t.Run("a file of a later publication", func(t *testing.T) {
-		u := user{t, t.TempDir(), setup}
+		u := user{t: t, dir: t.TempDir(), setup: setup}
 		u.run("go mod init example.com/later; go get " + module)
 		dir := u.run("go list -f '{{.Dir}}' " + module)
+
 		require.NoError(t, os.WriteFile(filepath.Join(dir, "later.go"), []byte("package lifecycle\n"), 0o644))
+
 		require.Contains(t, u.run("go list -f '{{.GoFiles}}' "+module), "later.go")
 	})
 }
@@ -123,6 +133,7 @@ func readmePrograms(t *testing.T) []byte {
 	const header = "package readme\n"
 	file, err := parser.ParseFile(token.NewFileSet(), "README.md", header+code, 0)
 	require.NoError(t, err)
+
 	known := importsOfGuides(t)
 	var imports string
 	for _, name := range file.Unresolved {
@@ -137,6 +148,7 @@ func importsOfGuides(t *testing.T) map[string]string {
 	t.Helper()
 	sources, err := filepath.Glob(root + "/examples/guides/*.go")
 	require.NoError(t, err)
+
 	imports := map[string]string{}
 	for _, source := range sources {
 		file, err := parser.ParseFile(token.NewFileSet(), source, nil, parser.ImportsOnly)

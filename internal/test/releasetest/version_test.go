@@ -39,22 +39,33 @@ func TestModulesRequireTheVersionOfTheChangelog(t *testing.T) {
 }
 
 func TestVersionAndNotesComeFromTheNewestRelease(t *testing.T) {
-	u := user{t: t, dir: t.TempDir()}
-	require.NoError(t, os.CopyFS(filepath.Join(u.dir, ".ci"), os.DirFS(root+"/.ci")))
-	changelog := filepath.Join(u.dir, "CHANGELOG.md")
-	for heading, version := range map[string]string{"1.10.0": "1.10.0", "2.0.0-rc.1 (2030-01-31)": "2.0.0-rc.1"} {
-		text := "# Changelog\n## Unreleased\nlater\n## " + heading + "\n### Fixes\nnew\n## 1.9.0\nold\n"
-		require.NoError(t, os.WriteFile(changelog, []byte(text), 0o644))
-		require.Equal(t, version, u.run("bash .ci/changelog version"))
-		require.Equal(t, "### Fixes\nnew", u.run("bash .ci/changelog notes"))
+	dir := t.TempDir()
+	require.NoError(t, os.CopyFS(filepath.Join(dir, ".ci"), os.DirFS(root+"/.ci")))
+	changelog := filepath.Join(dir, "CHANGELOG.md")
+
+	versionsByHeading := map[string]string{"1.10.0": "1.10.0", "2.0.0-rc.1 (2030-01-31)": "2.0.0-rc.1"}
+	for heading, version := range versionsByHeading {
+		t.Run(version, func(t *testing.T) {
+			u := user{t: t, dir: dir}
+			text := "# Changelog\n## Unreleased\nlater\n## " + heading + "\n### Fixes\nnew\n## 1.9.0\nold\n"
+			require.NoError(t, os.WriteFile(changelog, []byte(text), 0o644))
+
+			require.Equal(t, version, u.run("bash .ci/changelog version"))
+			require.Equal(t, "### Fixes\nnew", u.run("bash .ci/changelog notes"))
+		})
 	}
 
-	require.NoError(t, os.WriteFile(changelog, []byte("## Unreleased\n"), 0o644))
-	require.Contains(t, u.run("! bash .ci/changelog version 2>&1"), "names no version")
+	t.Run("no release", func(t *testing.T) {
+		u := user{t: t, dir: dir}
+		require.NoError(t, os.WriteFile(changelog, []byte("## Unreleased\n"), 0o644))
+
+		require.Contains(t, u.run("! bash .ci/changelog version 2>&1"), "names no version")
+	})
 }
 
 func TestWorkflowInstallsThePinnedGoReleaser(t *testing.T) {
 	pinned := regexp.MustCompile(`(?m)^pinned=(\S+)$`).FindStringSubmatch(readFile(t, root+"/.ci/release"))
 	require.NotNil(t, pinned)
+
 	require.Contains(t, readFile(t, root+"/.github/workflows/release.yml"), "goreleaser/v2@v"+pinned[1]+"\n")
 }
