@@ -25,6 +25,7 @@ func AddEndedRuns(ctx context.Context, j journal.Journal, n int) error {
 	plan := func(_ context.Context, host string) (*lifecycle.Plan, error) {
 		return &lifecycle.Plan{Kind: "ncn.old", Target: host, Steps: []lifecycle.Step{step}}, nil
 	}
+
 	for i := range n / 2 {
 		r := scheduler.Rollout{
 			ID:      fmt.Sprint("old-", i),
@@ -45,26 +46,32 @@ func CreateJournalWithOldRuns(ctx context.Context, dir string, n int) error {
 	if err := AddEndedRuns(ctx, source, n); err != nil {
 		return err
 	}
-	heads, err := source.Find(ctx, journal.Query{})
+	summaries, err := source.Find(ctx, journal.Query{})
 	if err != nil {
 		return err
 	}
+
 	if err := os.MkdirAll(filepath.Join(dir, "runs"), 0o700); err != nil {
 		return err
 	}
-	for _, h := range heads {
+	for _, h := range summaries {
 		if err := writeRunFile(ctx, source, h.Run, dir); err != nil {
 			return err
 		}
 	}
+
 	j := journal.NewDir(dir)
 	lease, err := j.Acquire(ctx, "indexing", "indexing", "test")
 	if err != nil {
 		return err
 	}
-	if ended, err := j.Find(ctx, journal.Query{Kind: "ncn.old", Limit: 1}); err != nil {
+
+	ended, err := j.Find(ctx, journal.Query{Kind: "ncn.old", Limit: 1})
+	if err != nil {
 		return err
-	} else if n > 1 && (len(ended) == 0 || ended[0].State != lifecycle.StateDone) {
+	}
+	isReadable := len(ended) > 0 && ended[0].State == lifecycle.StateDone
+	if n > 1 && !isReadable {
 		return fmt.Errorf("the journal cannot read the files in %s: %+v", dir, ended)
 	}
 	return j.Release(ctx, lease)
@@ -77,6 +84,7 @@ func PointSiteAtOldJournal(ctx context.Context, file string, n int) error {
 	if err != nil {
 		return err
 	}
+
 	before, after, found := strings.Cut(string(text), "\njournal: journal\n")
 	if !found {
 		return fmt.Errorf("%s does not name the lab's journal", file)
@@ -84,6 +92,7 @@ func PointSiteAtOldJournal(ctx context.Context, file string, n int) error {
 	if err := os.WriteFile(file, []byte(before+"\njournal: aged\n"+after), 0o600); err != nil {
 		return err
 	}
+
 	return CreateJournalWithOldRuns(ctx, filepath.Join(filepath.Dir(file), "aged"), n)
 }
 
@@ -93,6 +102,7 @@ func writeRunFile(ctx context.Context, source journal.Journal, run, dir string) 
 	if err != nil {
 		return err
 	}
+
 	var text bytes.Buffer
 	for _, rec := range records {
 		line, err := json.Marshal(rec)

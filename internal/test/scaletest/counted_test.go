@@ -12,7 +12,7 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// countedJournal counts the records and heads that a journal hands out.
+// countedJournal counts the records and run summaries that a journal returns.
 type countedJournal struct {
 	journal.Journal
 	items atomic.Int64
@@ -25,9 +25,9 @@ func (c *countedJournal) Records(ctx context.Context, run string) ([]journal.Rec
 }
 
 func (c *countedJournal) Find(ctx context.Context, q journal.Query) ([]journal.RunSummary, error) {
-	heads, err := c.Journal.Find(ctx, q)
-	c.items.Add(int64(len(heads)))
-	return heads, err
+	summaries, err := c.Journal.Find(ctx, q)
+	c.items.Add(int64(len(summaries)))
+	return summaries, err
 }
 
 // countedKube counts the lists of all Nodes, and the pods in all lists.
@@ -36,7 +36,7 @@ type countedKube struct {
 	nodeLists, pods atomic.Int64
 
 	mu      sync.Mutex
-	listers map[string]int // the lists by their callers, for a failed test
+	listers map[string]int // number of lists by call stack, for the failure message
 }
 
 func (c *countedKube) Nodes(ctx context.Context) ([]kube.Node, error) {
@@ -46,12 +46,14 @@ func (c *countedKube) Nodes(ctx context.Context) ([]kube.Node, error) {
 		_, file, line, _ := runtime.Caller(depth + 1)
 		callers += fmt.Sprintf("%s:%d ", path.Base(file), line)
 	}
+
 	c.mu.Lock()
 	if c.listers == nil {
 		c.listers = map[string]int{}
 	}
 	c.listers[callers]++
 	c.mu.Unlock()
+
 	return c.API.Nodes(ctx)
 }
 

@@ -40,24 +40,31 @@ func TestUpgradeOf26Nodes(t *testing.T) {
 			own += ownTime(n.Role)
 		}
 		image, storageImage := fakes.CSM16.NextImages()
+
 		began := time.Now()
 		require.NoError(t, ncn.Upgrade(t.Context(), site, hosts,
 			ncn.Image(image.Path, image.Version), ncn.StorageImage(storageImage.Path, storageImage.Version)))
 		took := time.Since(began)
+
 		t.Logf("upgrade of %d nodes: %v, the machines' own time: %v, ratio %.3f (target: 1.08)",
 			len(hosts), took.Round(time.Second), own, took.Seconds()/own.Seconds())
 	})
 }
 
-// A worker of the fakes needs 405 s by itself: drain 2, erase 2, off 3, on 3, self-test 90, boot
-// 240, configuration 65. The last heartbeat of its kubelet follows the uncordon, by 10 s. The
-// minute for which its pods must stay ready overlaps with the configuration, except for a few
-// seconds.
+// A rebuild may take 10% longer than ownTime, plus two unavoidable waits.
 func TestRebuildAddsATenthToTheMachinesTime(t *testing.T) {
+	const (
+		heartbeatSeconds = 10 // the kubelet's next heartbeat after the uncordon
+		minReadySeconds  = 5  // the rest of the minute that pods must stay ready overlaps with the configuration
+	)
+	limit := 1.1*ownTime(lifecycle.Worker).Seconds() + heartbeatSeconds + minReadySeconds
+
 	synctest.Test(t, func(t *testing.T) {
 		site := fakes.NewCluster(t, fakes.Layout{Workers: 3}).Site()
+
 		began := time.Now()
 		require.NoError(t, ncn.Rebuild(t.Context(), site.Host("ncn-w001"), ncn.Worker))
-		require.LessOrEqual(t, time.Since(began).Seconds(), 1.1*405+10+5)
+
+		require.LessOrEqual(t, time.Since(began).Seconds(), limit)
 	})
 }

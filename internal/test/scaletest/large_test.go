@@ -18,23 +18,26 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-var large = flag.Int("scale.large", 0, "measure clusters of up to this many workers; make -C internal/test bench-scale takes 5000")
+var large = flag.Int("scale.large", 0, "measure clusters of up to this many workers")
 
-func forEachLargeScene(t *testing.T, measure func(*testing.T, scene)) {
+func forEachLargeScenario(t *testing.T, measure func(*testing.T, scenario)) {
 	if *large == 0 {
 		t.Skip("needs -scale.large")
 	}
-	for _, s := range []scene{{bareSite, ncn.OpReboot}, {kubeadmSite, ncn.OpRebuild}, {csmSite, ncn.OpRebuild}} {
+
+	for _, s := range []scenario{{bareSite, ncn.OpReboot}, {kubeadmSite, ncn.OpRebuild}, {csmSite, ncn.OpRebuild}} {
 		t.Run(s.String(), func(t *testing.T) { measure(t, s) })
 	}
 }
 
 func TestLargeClusterPods(t *testing.T) {
-	forEachLargeScene(t, func(t *testing.T, s scene) {
+	forEachLargeScenario(t, func(t *testing.T, s scenario) {
 		synctest.Test(t, func(t *testing.T) {
 			few, many := *large/50, *large/5
-			fewInPreview, fewInJob := countPods(t, s, few, 5)
-			manyInPreview, manyInJob := countPods(t, s, many, 5)
+			const hostsInJob = 5
+			fewInPreview, fewInJob := countPods(t, s, few, hostsInJob)
+			manyInPreview, manyInJob := countPods(t, s, many, hostsInJob)
+
 			const format = "scale: %v, pods listed per host of a %s: %.0f at %d nodes, %.0f at %d, " +
 				"ratio %.2f (target: 1.5)"
 			t.Logf(format, s, "preview", fewInPreview, few, manyInPreview, many, manyInPreview/fewInPreview)
@@ -45,21 +48,24 @@ func TestLargeClusterPods(t *testing.T) {
 
 func TestLargeClusterDryRun(t *testing.T) {
 	defer debug.SetGCPercent(debug.SetGCPercent(100))
-	forEachLargeScene(t, func(t *testing.T, s scene) {
+	forEachLargeScenario(t, func(t *testing.T, s scenario) {
 		few, _ := measureDryRun(t, s, *large/5)
 		many, memory := measureDryRun(t, s, *large)
+
 		t.Logf("scale: %v, CPU of a dry run: %.1f s at %d nodes, %.1f s at %d, ratio %.1f (target: 7); "+
 			"%d MiB beyond the fakes (target: 1024)", s, few, *large/5, many, *large, many/few, memory>>20)
 	})
 }
 
 // measureDryRun returns the CPU time of the process, and the peak growth of its heap with garbage.
-func measureDryRun(t *testing.T, s scene, workers int) (seconds float64, bytes int64) {
-	hasPassed := t.Run("measure", func(t *testing.T) { // its end frees the cluster
-		f := newCountedSite(t, s, workers)
-		f.addPods(t)
+func measureDryRun(t *testing.T, s scenario, workers int) (seconds float64, bytes int64) {
+	hasPassed := t.Run("measure", func(t *testing.T) { // a subtest, so that the cluster is freed when it ends
+		counted := newCountedSite(t, s, workers)
+		counted.addPods(t)
 		runtime.GC()
-		ofFakes, began := readHeapSize(), readCPUTime(t)
+		ofFakes := readHeapSize()
+		began := readCPUTime(t)
+
 		var sampler sync.WaitGroup
 		defer sampler.Wait()
 		done := make(chan struct{})
@@ -74,7 +80,8 @@ func measureDryRun(t *testing.T, s scene, workers int) (seconds float64, bytes i
 				}
 			}
 		})
-		f.preview(t)
+
+		counted.preview(t)
 		seconds = (readCPUTime(t) - began).Seconds()
 	})
 	require.True(t, hasPassed)

@@ -28,16 +28,16 @@ const (
 	bareSite    = "bare"
 )
 
-type scene struct {
+type scenario struct {
 	site string
 	op   ncn.Op
 }
 
-func (s scene) String() string { return fmt.Sprintf("%s on a %s site", s.op, s.site) }
+func (s scenario) String() string { return fmt.Sprintf("%s on a %s site", s.op, s.site) }
 
 // countedSite is a cluster whose lists are counted.
 type countedSite struct {
-	scene
+	scenario
 	cluster          *fakes.Cluster
 	api              *countedKube
 	ncn              *ncn.Site
@@ -45,34 +45,40 @@ type countedSite struct {
 	masters, workers []string
 }
 
-func newCountedSite(t *testing.T, s scene, workers int) *countedSite {
-	f := &countedSite{scene: s}
-	f.cluster = fakes.NewCluster(t, fakes.Layout{Kubeadm: s.site != csmSite, Masters: 3, Workers: workers})
-	nodes, err := f.cluster.Nodes(t.Context())
+func newCountedSite(t *testing.T, s scenario, workers int) *countedSite {
+	counted := &countedSite{scenario: s}
+	counted.cluster = fakes.NewCluster(t, fakes.Layout{Kubeadm: s.site != csmSite, Masters: 3, Workers: workers})
+	nodes, err := counted.cluster.Nodes(t.Context())
 	require.NoError(t, err)
+
 	byName := map[string]lifecycle.Node{}
 	for _, n := range nodes {
-		if byName[n.Name] = n; n.Role == lifecycle.Master {
-			f.masters = append(f.masters, n.Name)
+		byName[n.Name] = n
+		if n.Role == lifecycle.Master {
+			counted.masters = append(counted.masters, n.Name)
 		} else {
-			f.workers = append(f.workers, n.Name)
+			counted.workers = append(counted.workers, n.Name)
 		}
 	}
-	site := f.cluster.Site()
-	f.api = &countedKube{API: site.Kube}
-	site.Kube, site.Inventory = f.api, lifecycle.StaticInventory(nodes)
+
+	site := counted.cluster.Site()
+	counted.api = &countedKube{API: site.Kube}
+	site.Kube = counted.api
+	site.Inventory = lifecycle.StaticInventory(nodes)
 	if s.site == bareSite {
 		site = &ncn.Site{
-			Inventory: kube.Inventory{API: f.api, Overrides: byName},
-			Kube:      f.api, Exec: site.Exec, Power: site.Power, Journal: site.Journal,
+			Inventory: kube.Inventory{API: counted.api, Overrides: byName},
+			Kube:      counted.api, Exec: site.Exec, Power: site.Power, Journal: site.Journal,
 		}
 	}
 	if s.op == ncn.OpMaintain {
 		patch := ncn.Func(func(context.Context, ncn.Task) error { return nil })
 		site.Actions = []ncn.Action{{Name: "patch", Phase: ncn.Drained, Applies: ncn.Always, Do: patch}}
 	}
-	f.ncn, f.jobs = site, job.New(site.Journal, ncn.Kind(site))
-	return f
+
+	counted.ncn = site
+	counted.jobs = job.New(site.Journal, ncn.Kind(site))
+	return counted
 }
 
 // addPods adds 30 pods to each worker: 5 of DaemonSets, and 25 of Deployments that have 10 replicas
@@ -83,6 +89,7 @@ func (s *countedSite) addPods(t *testing.T) {
 	for i := range 5 {
 		k.AddWorkload(memkube.Workload{Kind: "DaemonSet", Namespace: "monitoring", Name: fmt.Sprint("agent-", i)})
 	}
+
 	for i := range len(s.workers) * 25 / 10 {
 		app := memkube.Workload{
 			Kind: "Deployment", Namespace: fmt.Sprintf("team-%03d", i/50), Name: fmt.Sprint("app-", i), Replicas: 10,
@@ -96,6 +103,7 @@ func (s *countedSite) addPods(t *testing.T) {
 			Selector: &kube.Selector{MatchLabels: map[string]string{"app": app.Name}},
 		})
 	}
+
 	for i := range s.workers {
 		if s.site != csmSite {
 			members := []string{s.workers[i], s.workers[(i+1)%len(s.workers)], s.workers[(i+2)%len(s.workers)]}
@@ -127,100 +135,110 @@ func (s *countedSite) preview(t *testing.T) {
 	require.NoError(t, cmp.Or(err, p.Err()))
 }
 
-// execute counts only the lists after the job's submission.
+// execute runs a job, and counts only the Node lists after its submission.
 func (s *countedSite) execute(t *testing.T, spec ncn.Spec) {
 	_, err := s.jobs.Submit(t.Context(), spec, job.WithID("counted"))
 	require.NoError(t, err)
+
 	s.api.nodeLists.Store(0)
 	require.NoError(t, s.jobs.Execute(t.Context(), "counted"))
 }
 
-func (s *countedSite) assertLists(t *testing.T, most int) {
+func (s *countedSite) assertNodeListsAtMost(t *testing.T, most int) {
 	t.Helper()
 	assert.LessOrEqual(t, int(s.api.nodeLists.Load()), most, "lists of all Nodes: %v", s.api.listers)
 }
 
-func forEachScene(t *testing.T, test func(*testing.T, scene)) {
-	for _, s := range []scene{
+func forEachScenario(t *testing.T, test func(*testing.T, scenario)) {
+	all := []scenario{
 		{bareSite, ncn.OpReboot}, {bareSite, ncn.OpMaintain},
 		{kubeadmSite, ncn.OpReboot}, {kubeadmSite, ncn.OpRebuild}, {kubeadmSite, ncn.OpUpgrade},
 		{csmSite, ncn.OpReboot}, {csmSite, ncn.OpMaintain}, {csmSite, ncn.OpRebuild}, {csmSite, ncn.OpUpgrade},
-	} {
-		if level.IsQuick() && s != (scene{kubeadmSite, ncn.OpReboot}) {
-			continue
-		}
+	}
+	for _, s := range level.Sample([]scenario{{kubeadmSite, ncn.OpReboot}}, all) {
 		t.Run(s.String(), func(t *testing.T) { synctest.Test(t, func(t *testing.T) { test(t, s) }) })
 	}
 }
 
 func TestJobListsAllNodesOnceForEachStart(t *testing.T) {
-	forEachScene(t, func(t *testing.T, s scene) {
-		f := newCountedSite(t, s, 6)
-		spec := f.newSpec(append(f.masters[1:2], f.workers[:4]...))
-		spec.Policy.Canary, spec.Policy.Waves.Soak = 1, lifecycle.Duration(10*time.Minute)
+	forEachScenario(t, func(t *testing.T, s scenario) {
+		counted := newCountedSite(t, s, 6)
+		spec := counted.newSpec(append(counted.masters[1:2], counted.workers[:4]...))
+		spec.Policy.Canary = 1
+		spec.Policy.Waves.Soak = lifecycle.Duration(10 * time.Minute)
 		if s.site == bareSite || s.op == ncn.OpUpgrade { // a slot is free while the master runs
 			spec.Policy.MaxConcurrent = 2
 		}
-		f.execute(t, spec)
+
+		counted.execute(t, spec)
+
 		most := len(spec.Hosts)
 		if s.site == csmSite && s.op.Erases() {
 			most++ // all workers pull the images of Nexus before it moves
 		}
-		f.assertLists(t, most)
+		counted.assertNodeListsAtMost(t, most)
 	})
 }
 
 func TestHostsOfAPreviewShareOneListOfNodes(t *testing.T) {
-	forEachScene(t, func(t *testing.T, s scene) {
-		f := newCountedSite(t, s, 20)
-		f.preview(t)
-		f.assertLists(t, 1)
+	forEachScenario(t, func(t *testing.T, s scenario) {
+		counted := newCountedSite(t, s, 20)
+
+		counted.preview(t)
+
+		counted.assertNodeListsAtMost(t, 1)
 	})
 }
 
-// The hosts share a read of the leader records of Postgres, which last only a minute.
+// The hosts of a preview share one read of the Postgres leader records, which expire in a minute.
 func TestSlowPreviewRefusesNoHealthyNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newCountedSite(t, scene{csmSite, ncn.OpRebuild}, 20)
-		f.cluster.OnCall(func(fakes.Call) error { time.Sleep(time.Second); return nil }, nil)
+		counted := newCountedSite(t, scenario{csmSite, ncn.OpRebuild}, 20)
+		counted.cluster.OnCall(func(fakes.Call) error { time.Sleep(time.Second); return nil }, nil)
+
 		began := time.Now()
-		f.preview(t)
+		counted.preview(t)
+
 		assert.Greater(t, time.Since(began), 2*time.Minute)
-		f.cluster.OnCall(nil, nil)
+		counted.cluster.OnCall(nil, nil)
 	})
 }
 
-// One list finds the obstacle. The list before the start finds the cordon that came meanwhile.
+// A waiting job polls only the cordoned node. It lists all Nodes again before it starts a host, and
+// so finds the node that was cordoned in the meantime.
 func TestWaitingJobReadsOnlyTheUnavailableNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newCountedSite(t, scene{bareSite, ncn.OpReboot}, 6)
-		k := f.cluster.Kubernetes()
-		k.Cordon(f.workers[4], "ops")
-		time.AfterFunc(5*time.Minute, func() { k.Cordon(f.workers[5], "ops") })
-		time.AfterFunc(10*time.Minute, func() { k.Uncordon(f.workers[4]) })
+		counted := newCountedSite(t, scenario{bareSite, ncn.OpReboot}, 6)
+		k := counted.cluster.Kubernetes()
+		k.Cordon(counted.workers[4], "ops")
+		time.AfterFunc(5*time.Minute, func() { k.Cordon(counted.workers[5], "ops") })
+		time.AfterFunc(10*time.Minute, func() { k.Uncordon(counted.workers[4]) })
 		time.AfterFunc(15*time.Minute, func() {
-			assert.Empty(t, f.cluster.Calls(), "changes beside a cordoned node")
-			k.Uncordon(f.workers[5])
+			assert.Empty(t, counted.cluster.Calls(), "changes while a node is cordoned")
+			k.Uncordon(counted.workers[5])
 		})
+
 		began := time.Now()
-		f.execute(t, f.newSpec(f.workers[:2]))
+		counted.execute(t, counted.newSpec(counted.workers[:2]))
+
 		assert.Greater(t, time.Since(began), 15*time.Minute)
-		f.assertLists(t, 2+2)
+		counted.assertNodeListsAtMost(t, 2+2) // one for each host, and one for each wait
 	})
 }
 
-// The list before the start finds a cordon that came during the wait, and fills the limit.
+// A node is cordoned while a job is waiting for its turn. That node counts against the limit, so
+// the job must wait for both other jobs.
 func TestTurnAfterAWaitCountsNewCordons(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newCountedSite(t, scene{bareSite, ncn.OpMaintain}, 6)
-		f.ncn.Limits.MaxUnavailable = 2
-		takes := map[string]time.Duration{f.workers[0]: 5 * time.Minute, f.workers[1]: 15 * time.Minute}
+		counted := newCountedSite(t, scenario{bareSite, ncn.OpMaintain}, 6)
+		counted.ncn.Limits.MaxUnavailable = 2
+		takes := map[string]time.Duration{counted.workers[0]: 5 * time.Minute, counted.workers[1]: 15 * time.Minute}
 		began := time.Now()
-		f.ncn.Actions[0].Do = ncn.Steps(func(task ncn.Task) []lifecycle.Step {
+		counted.ncn.Actions[0].Do = ncn.Steps(func(task ncn.Task) []lifecycle.Step {
 			return []lifecycle.Step{{
 				ID: "patch", Summary: "patch", Effect: lifecycle.Idempotent, Timeout: time.Hour,
 				Do: func(context.Context) error {
-					if task.Node.Name == f.workers[2] {
+					if task.Node.Name == counted.workers[2] {
 						assert.Greater(t, time.Since(began), 15*time.Minute, "a third node is out")
 					}
 					time.Sleep(takes[task.Node.Name])
@@ -228,35 +246,42 @@ func TestTurnAfterAWaitCountsNewCordons(t *testing.T) {
 				},
 			}}
 		})
+
 		var others sync.WaitGroup
 		defer others.Wait()
 		for host := range takes {
-			others.Go(func() { assert.NoError(t, f.jobs.Run(t.Context(), f.newSpec([]string{host}))) })
+			others.Go(func() { assert.NoError(t, counted.jobs.Run(t.Context(), counted.newSpec([]string{host}))) })
 		}
-		time.AfterFunc(3*time.Minute, func() { f.cluster.Kubernetes().Cordon(f.workers[5], "ops") })
+		time.AfterFunc(3*time.Minute, func() { counted.cluster.Kubernetes().Cordon(counted.workers[5], "ops") })
 		time.Sleep(time.Minute)
-		f.execute(t, f.newSpec(f.workers[2:4]))
-		f.assertLists(t, 2+2)
+
+		counted.execute(t, counted.newSpec(counted.workers[2:4]))
+
+		counted.assertNodeListsAtMost(t, 2+2) // one for each host, and one for each wait
 	})
 }
 
 // countPods returns the pods listed per host: by a preview of all workers, and by a job of some.
-func countPods(t *testing.T, s scene, workers, hosts int) (inPreview, inJob float64) {
-	f := newCountedSite(t, s, workers)
-	f.addPods(t)
-	f.preview(t)
-	inPreview = float64(f.api.pods.Swap(0)) / float64(workers)
-	f.execute(t, f.newSpec(f.workers[:hosts]))
-	return inPreview, float64(f.api.pods.Load()) / float64(hosts)
+func countPods(t *testing.T, s scenario, workers, hosts int) (inPreview, inJob float64) {
+	counted := newCountedSite(t, s, workers)
+	counted.addPods(t)
+
+	counted.preview(t)
+	inPreview = float64(counted.api.pods.Swap(0)) / float64(workers)
+
+	counted.execute(t, counted.newSpec(counted.workers[:hosts]))
+	return inPreview, float64(counted.api.pods.Load()) / float64(hosts)
 }
 
 func TestPodsListedPerHostDoNotGrowWithTheCluster(t *testing.T) {
-	forEachScene(t, func(t *testing.T, s scene) {
+	forEachScenario(t, func(t *testing.T, s scenario) {
 		if s.op == ncn.OpMaintain || s.op == ncn.OpUpgrade {
 			return
 		}
+
 		fewInPreview, fewInJob := countPods(t, s, 10, 1)
 		manyInPreview, manyInJob := countPods(t, s, 50, 1)
+
 		assert.LessOrEqual(t, manyInPreview, 1.5*fewInPreview, "in a preview")
 		assert.LessOrEqual(t, manyInJob, 1.5*fewInJob, "in a job")
 	})

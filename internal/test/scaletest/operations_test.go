@@ -25,8 +25,11 @@ var operations = flag.Int("scale.operations", 0, "the number of workers in TestC
 
 func TestParallelOperationsAreAsFastAsOneJob(t *testing.T) {
 	f := fleet{workers: 9, limit: 3, latency: 20 * time.Millisecond}
-	ofJob, ofOperations := f.measure(t, f.rebootByJob), f.measure(t, f.rebootByOperations)
-	require.InDelta(t, 1, ofOperations.took.Seconds()/ofJob.took.Seconds(), 0.1)
+
+	ofJob := f.measure(t, f.rebootByJob)
+	ofOperations := f.measure(t, f.rebootByOperations)
+
+	require.InDelta(t, 1, ofOperations.took.Seconds()/ofJob.took.Seconds(), 0.1, "ratio of the durations")
 }
 
 // `make -C internal/test bench` prints the figures.
@@ -34,12 +37,15 @@ func TestCostOfParallelOperations(t *testing.T) {
 	if *operations == 0 {
 		t.Skip("needs -scale.operations")
 	}
+
 	for _, latency := range []time.Duration{20 * time.Millisecond, 0} {
 		t.Run(latency.String(), func(t *testing.T) {
 			f := fleet{workers: *operations, limit: 10, latency: latency}
 			title := fmt.Sprintf("reboots of %d workers, %v per call", f.workers, latency)
+
 			ofJob := f.measure(t, f.rebootByJob)
 			t.Logf("%s, one job: %v", title, ofJob)
+
 			ofOperations := f.measure(t, f.rebootByOperations)
 			t.Logf("%s, operations: %v; ratio %.3f (target: 1.1)", title, ofOperations,
 				ofOperations.took.Seconds()/ofJob.took.Seconds())
@@ -68,17 +74,18 @@ func (f fleet) rebootByOperations(t *testing.T, site *ncn.Site) {
 	callers.Wait()
 }
 
-func (f fleet) measure(t *testing.T, reboot func(*testing.T, *ncn.Site)) (cost recordCost) {
+func (f fleet) measure(t *testing.T, reboot func(*testing.T, *ncn.Site)) (cost lockTableCost) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Workers: f.workers})
-		w.OnCall(func(c fakes.Call) error {
+		cluster := fakes.NewCluster(t, fakes.Layout{Workers: f.workers})
+		cluster.OnCall(func(c fakes.Call) error {
 			if strings.HasPrefix(string(c.Op), "kube.") {
 				time.Sleep(f.latency)
 			}
 			return nil
 		}, nil)
-		site := w.Site()
-		site.Kube = &recordMeter{API: site.Kube, cost: &cost}
+		site := cluster.Site()
+		site.Kube = &lockTableMeter{API: site.Kube, cost: &cost}
+
 		began := time.Now()
 		reboot(t, site)
 		cost.took = time.Since(began)
@@ -86,26 +93,27 @@ func (f fleet) measure(t *testing.T, reboot func(*testing.T, *ncn.Site)) (cost r
 	return cost
 }
 
-// recordCost is the traffic of the lock table.
-type recordCost struct {
+// lockTableCost is the traffic of the lock table.
+type lockTableCost struct {
 	took                     time.Duration // simulated
 	reads, writes, conflicts int
 	maxBytes                 int
 }
 
-func (c recordCost) String() string {
+func (c lockTableCost) String() string {
 	rate := func(count int) float64 { return float64(count) / c.took.Seconds() }
 	return fmt.Sprintf("%v; per second %.1f reads, %.2f writes and %.2f conflicts; at most %d KiB",
 		c.took.Round(time.Second), rate(c.reads), rate(c.writes), rate(c.conflicts), c.maxBytes>>10)
 }
 
-type recordMeter struct {
+// lockTableMeter counts the reads and writes of the lock table.
+type lockTableMeter struct {
 	kube.API
 	mu   sync.Mutex
-	cost *recordCost
+	cost *lockTableCost
 }
 
-func (m *recordMeter) Objects(ctx context.Context, q kube.ObjectQuery) ([]kube.Object, error) {
+func (m *lockTableMeter) Objects(ctx context.Context, q kube.ObjectQuery) ([]kube.Object, error) {
 	if q.Name == disruption.Name {
 		m.mu.Lock()
 		m.cost.reads++
@@ -114,8 +122,9 @@ func (m *recordMeter) Objects(ctx context.Context, q kube.ObjectQuery) ([]kube.O
 	return m.API.Objects(ctx, q)
 }
 
-func (m *recordMeter) UpdateObject(ctx context.Context, q kube.ObjectQuery, manifest json.RawMessage) error {
+func (m *lockTableMeter) UpdateObject(ctx context.Context, q kube.ObjectQuery, manifest json.RawMessage) error {
 	err := m.API.UpdateObject(ctx, q, manifest)
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	switch {
