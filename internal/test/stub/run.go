@@ -39,16 +39,23 @@ func Step(ctx context.Context, s lifecycle.Step) error {
 	if s.Effect == lifecycle.Read {
 		ctx = context.WithValue(ctx, runenv.InterruptKey{}, func() error { return lifecycle.SafePoint(ctx) })
 	}
+
 	if s.Done != nil {
-		if isDone, err := s.Done(ctx); err != nil || isDone {
+		isDone, err := s.Done(ctx)
+		if err != nil {
 			return err
 		}
+		if isDone {
+			return nil
+		}
 	}
+
 	if s.Precondition != nil {
 		if err := s.Precondition(ctx); err != nil {
 			return err
 		}
 	}
+
 	if lifecycle.InDryRun(ctx) {
 		return nil
 	}
@@ -67,7 +74,8 @@ type Calls struct {
 
 // Next counts a call, and returns [Fault] if the call must fail.
 func (c *Calls) Next() error {
-	if c.Count++; c.Count == c.FailAt {
+	c.Count++
+	if c.Count == c.FailAt {
 		return Fault
 	}
 	return nil

@@ -1,6 +1,6 @@
-// Package stub has a run, a runner and a store for table tests of single conditions. A stub takes
-// any state that a row describes, and also serves the packages that cannot import fakes. Stubs are
-// not safe for concurrent use.
+// Package stub provides a run, a runner and a store for table tests of single conditions. Unlike
+// the fakes, a stub can be put into any state. Stubs also serve the packages that cannot import
+// fakes. They are not safe for concurrent use.
 package stub
 
 import (
@@ -14,7 +14,7 @@ import (
 	"github.com/ncnkit/lifecycle/backup"
 )
 
-// HostKey is the key that every node of a Runner shows.
+// HostKey is the SSH host key of every node of a Runner.
 const HostKey = "ssh-ed25519 AAAA"
 
 // Runner returns the standard output of a command.
@@ -55,11 +55,13 @@ func (s *Store) Put(_ context.Context, key string, r io.Reader) error {
 	if _, exists := s.Objects[key]; exists {
 		return lifecycle.Conflict
 	}
+
 	data, err := io.ReadAll(r)
-	if err == nil {
-		s.Objects[key] = string(data)
+	if err != nil {
+		return err
 	}
-	return err
+	s.Objects[key] = string(data)
+	return nil
 }
 
 // Get implements [backup.Store].
@@ -77,7 +79,7 @@ func (s *Store) Get(_ context.Context, key string) (io.ReadCloser, error) {
 	return io.NopCloser(strings.NewReader(data)), nil
 }
 
-// List implements [backup.Store]. The objects also accompany ListErr, like a partial listing.
+// List implements [backup.Store]. It returns the objects even with ListErr, like a partial listing.
 func (s *Store) List(_ context.Context, prefix string) (objects []backup.Object, err error) {
 	for _, key := range slices.Sorted(maps.Keys(s.Objects)) {
 		if strings.HasPrefix(key, prefix) {
