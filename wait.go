@@ -29,6 +29,7 @@ func Wait(
 
 	defer NotifyWaitEnded(ctx, what)
 	began := time.Now()
+	caller := ctx
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	ticker := time.NewTicker(every)
@@ -59,12 +60,13 @@ func Wait(
 		select {
 		case <-ticker.C:
 		case <-ctx.Done():
-			return waitTimeoutOrCancelError(ctx, what, last, min(timeout, time.Since(began).Round(time.Millisecond)))
+			took := min(timeout, time.Since(began).Round(time.Millisecond))
+			return waitTimeoutOrCancelError(ctx, caller.Err(), what, last, took)
 		}
 	}
 }
 
-func waitTimeoutOrCancelError(ctx context.Context, what, last string, took time.Duration) error {
+func waitTimeoutOrCancelError(ctx context.Context, callerErr error, what, last string, took time.Duration) error {
 	if last == "" {
 		last = "no response yet"
 	}
@@ -72,8 +74,13 @@ func waitTimeoutOrCancelError(ctx context.Context, what, last string, took time.
 	if e, ok := ExecutionFrom(ctx); ok {
 		host = e.Target
 	}
-	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		return Wrap(Timeout.Errorf("timed out after %v waiting for %s: %s", took, what, last), host)
+	if !errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		return Wrap(Canceled.Errorf("stopped while waiting for %s: %w", what, ctx.Err()), host)
 	}
-	return Wrap(Canceled.Errorf("stopped while waiting for %s: %w", what, ctx.Err()), host)
+
+	const timedOut = "timed out after %v waiting for %s: %s"
+	if errors.Is(callerErr, context.DeadlineExceeded) { // wrap it without adding its text
+		return Wrap(Timeout.Errorf(timedOut+"%.0w", took, what, last, callerErr), host)
+	}
+	return Wrap(Timeout.Errorf(timedOut, took, what, last), host)
 }
