@@ -139,6 +139,7 @@ func (c *client) restClient() (rest.Interface, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	r, ok := core.(*rest.RESTClient)
 	isNilPointer := ok && r == nil
 	if core == nil || isNilPointer {
@@ -146,6 +147,7 @@ func (c *client) restClient() (rest.Interface, error) {
 			"the clientset has no REST client (client-go's fake has none): " +
 				"in tests, connect a real clientset to fakes/fakekube")
 	}
+
 	c.rest = core
 	return core, nil
 }
@@ -160,6 +162,7 @@ func (cfg Config) newRESTClient() (rest.Interface, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	scheme := runtime.NewScheme()
 	config.APIPath = "/api"
 	config.GroupVersion = &schema.GroupVersion{Version: "v1"}

@@ -26,6 +26,7 @@ func convertMeta(m metav1.ObjectMeta) kube.Meta {
 			out.Deleting = out.Deleting.Add(-time.Duration(*m.DeletionGracePeriodSeconds) * time.Second)
 		}
 	}
+
 	for _, o := range m.OwnerReferences {
 		out.Owners = append(out.Owners, kube.Owner{
 			APIVersion: o.APIVersion, Kind: o.Kind, Name: o.Name, UID: string(o.UID),
@@ -40,6 +41,7 @@ func convertNode(n corev1.Node) kube.Node {
 		Meta: convertMeta(n.ObjectMeta), Unschedulable: n.Spec.Unschedulable, ProviderID: n.Spec.ProviderID,
 		BootID: n.Status.NodeInfo.BootID, KubeletVersion: n.Status.NodeInfo.KubeletVersion,
 	}
+
 	for _, kind := range []corev1.NodeAddressType{corev1.NodeInternalIP, corev1.NodeExternalIP} {
 		for _, a := range n.Status.Addresses {
 			if a.Type == kind && out.Address == "" {
@@ -47,15 +49,18 @@ func convertNode(n corev1.Node) kube.Node {
 			}
 		}
 	}
+
 	if n.Spec.Unschedulable {
 		out.CordonManager, out.CordonedAt = findCordonFieldManager(n.ManagedFields)
 	}
+
 	if len(n.Status.Capacity) > 0 {
 		out.Capacity = make(map[string]string, len(n.Status.Capacity))
 	}
 	for name, quantity := range n.Status.Capacity {
 		out.Capacity[string(name)] = quantity.String()
 	}
+
 	for _, v := range n.Status.VolumesAttached {
 		out.Volumes = append(out.Volumes, string(v.Name))
 	}
@@ -122,6 +127,7 @@ func convertPod(p corev1.Pod) kube.Pod {
 	if s := p.Spec.TerminationGracePeriodSeconds; s != nil {
 		out.GracePeriod = time.Duration(*s) * time.Second
 	}
+
 	for _, c := range p.Status.Conditions {
 		out.Conditions = append(out.Conditions, kube.Condition{
 			Type: string(c.Type), Status: string(c.Status), Reason: c.Reason, Message: c.Message,
@@ -129,6 +135,7 @@ func convertPod(p corev1.Pod) kube.Pod {
 		})
 	}
 	out.Containers, out.Restarts = convertContainers(p)
+
 	for _, v := range p.Spec.Volumes {
 		switch {
 		case v.PersistentVolumeClaim != nil:
@@ -199,13 +206,18 @@ func convertContainers(p corev1.Pod) (containers []kube.Container, restarts int)
 }
 
 func convertBudget(b policyv1.PodDisruptionBudget) kube.PodDisruptionBudget {
-	always := b.Spec.UnhealthyPodEvictionPolicy
+	unhealthyPolicy := b.Spec.UnhealthyPodEvictionPolicy
 	return kube.PodDisruptionBudget{
-		Meta: convertMeta(b.ObjectMeta), Selector: convertSelector(b.Spec.Selector),
-		AlwaysEvictUnhealthy: always != nil && *always == policyv1.AlwaysAllow,
-		Allowed:              int(b.Status.DisruptionsAllowed), Healthy: int(b.Status.CurrentHealthy),
-		Desired: int(b.Status.DesiredHealthy), Expected: int(b.Status.ExpectedPods),
-		MinAvailable: formatIntOrString(b.Spec.MinAvailable), MaxUnavailable: formatIntOrString(b.Spec.MaxUnavailable),
+		Meta:                 convertMeta(b.ObjectMeta),
+		Selector:             convertSelector(b.Spec.Selector),
+		MinAvailable:         formatIntOrString(b.Spec.MinAvailable),
+		MaxUnavailable:       formatIntOrString(b.Spec.MaxUnavailable),
+		AlwaysEvictUnhealthy: unhealthyPolicy != nil && *unhealthyPolicy == policyv1.AlwaysAllow,
+
+		Allowed:  int(b.Status.DisruptionsAllowed),
+		Healthy:  int(b.Status.CurrentHealthy),
+		Desired:  int(b.Status.DesiredHealthy),
+		Expected: int(b.Status.ExpectedPods),
 	}
 }
 

@@ -22,6 +22,7 @@ func (c *client) DeleteNode(ctx context.Context, name, uid string) error {
 	if uid == "" {
 		return invalidError(name, "the node's UID is empty: read the node and pass its UID")
 	}
+
 	r := request{
 		host: name, action: "delete node " + name,
 		method: http.MethodDelete, path: p, body: c.newDeleteOptions(uid, nil),
@@ -37,6 +38,7 @@ func (c *client) DeletePod(ctx context.Context, p kube.PodRef, grace *time.Durat
 	if err != nil {
 		return invalidError("", "%w", err)
 	}
+
 	r := request{
 		action: "delete pod " + p.String(),
 		method: http.MethodDelete, path: urlPath, body: c.newDeleteOptions(p.UID, grace),

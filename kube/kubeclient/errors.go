@@ -33,16 +33,18 @@ var (
 
 // classifyError converts a server response or a connection failure into an error with a kind. ctx
 // is the caller's context, and limited adds the per-call timeout.
-func (r request) classifyError(ctx, limited context.Context, t *requestTrace, err error) error {
+func (r request) classifyError(ctx, limited context.Context, trace *requestTrace, err error) error {
 	var statusErr *apierrors.StatusError
 	if errors.As(err, &statusErr) {
-		return r.statusError(t.redactStatus(statusErr.ErrStatus))
+		return r.statusError(trace.redactStatus(statusErr.ErrStatus))
 	}
 
-	text, sent := t.redactCredentials(err.Error()), t.wasSent()
+	sent := trace.wasSent()
+	text := trace.redactCredentials(err.Error())
 	if text != err.Error() {
 		err = errors.New(text) // drop the wrapped errors, which contain the secret
 	}
+
 	if r.isWrite() && sent {
 		return r.errorf(lifecycle.Unknown, "the outcome is unknown; check before you try again: %w", err)
 	}

@@ -57,14 +57,15 @@ const (
 
 // serverUsesBetaEvictions reports whether the server advertises evictions as policy/v1beta1.
 func (c *client) serverUsesBetaEvictions(ctx context.Context) bool {
-	r := request{
-		action: "discover API resources", method: http.MethodGet, path: "/api/v1",
-	}
+	r := request{action: "discover API resources", method: http.MethodGet, path: "/api/v1"}
 	var served metav1.APIResourceList
-	return c.doRequest(ctx, r, &served) == nil &&
-		slices.ContainsFunc(served.APIResources, func(a metav1.APIResource) bool {
-			return a.Name == "pods/eviction" && a.Group+"/"+a.Version == evictionV1beta1
-		})
+	if err := c.doRequest(ctx, r, &served); err != nil {
+		return false
+	}
+
+	return slices.ContainsFunc(served.APIResources, func(a metav1.APIResource) bool {
+		return a.Name == "pods/eviction" && a.Group+"/"+a.Version == evictionV1beta1
+	})
 }
 
 func isBadRequest(err error) bool {

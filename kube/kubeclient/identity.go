@@ -16,7 +16,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Identity tells which cluster a [Config] leads to. A context's name is not enough for that,
+// Identity identifies the cluster that a [Config] leads to. A context's name is not enough,
 // because kubeadm uses the same one for every cluster. It is a plain value.
 type Identity struct {
 	Context  string   // the context in use; empty without a kubeconfig

@@ -18,6 +18,7 @@ func (c *client) Node(ctx context.Context, name string) (kube.Node, error) {
 	if err != nil {
 		return kube.Node{}, invalidError(name, "%w", err)
 	}
+
 	var n corev1.Node
 	r := request{host: name, action: "read node " + name, method: http.MethodGet, path: p}
 	if err := c.doRequest(ctx, r, &n); err != nil {
@@ -28,14 +29,12 @@ func (c *client) Node(ctx context.Context, name string) (kube.Node, error) {
 
 // Nodes returns all nodes, sorted by name.
 func (c *client) Nodes(ctx context.Context) ([]kube.Node, error) {
-	r := request{action: "list nodes", method: http.MethodGet, path: "/api/v1/nodes"}
-	var all []kube.Node
-	_, err := listAllPages(ctx, c, r, true, func() { all = nil }, func(n corev1.Node) {
-		all = append(all, convertNode(n))
-	})
+	r := request{action: "list nodes", method: http.MethodGet, path: "/api/v1/nodes", isPaged: true}
+	all, _, err := listAllPages(ctx, c, r, convertNode)
 	if err != nil {
 		return nil, err
 	}
+
 	slices.SortFunc(all, func(a, b kube.Node) int { return cmp.Compare(a.Name, b.Name) })
 	return all, nil
 }
@@ -46,6 +45,7 @@ func (c *client) CreateNode(ctx context.Context, n kube.Node) error {
 	if _, err := nodePath(n.Name); err != nil {
 		return invalidError(n.Name, "%w", err)
 	}
+
 	body := map[string]any{
 		"apiVersion": "v1", "kind": "Node",
 		"metadata": metav1.ObjectMeta{Name: n.Name, Labels: n.Labels, Annotations: n.Annotations},

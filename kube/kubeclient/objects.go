@@ -13,11 +13,11 @@ import (
 // Objects returns the objects that match the query. The error is NotFound if the query names an
 // object that does not exist, or a resource that the server does not serve.
 func (c *client) Objects(ctx context.Context, q kube.ObjectQuery) ([]kube.Object, error) {
-	t := resourceRef{group: q.Group, version: q.Version, namespace: q.Namespace, resource: q.Resource, name: q.Name}
-	p, err := t.urlPath()
+	p, err := objectPath(q)
 	if err != nil {
 		return nil, invalidError("", "%w", err)
 	}
+
 	r := request{action: "read " + q.Resource, method: http.MethodGet, path: p, mayBeUnserved: true}
 	if q.Name != "" {
 		r.action += " " + q.Namespace + "/" + q.Name
@@ -27,15 +27,11 @@ func (c *client) Objects(ctx context.Context, q kube.ObjectQuery) ([]kube.Object
 		}
 		return []kube.Object{convertObject(raw)}, nil
 	}
+
 	r.params = map[string]string{"labelSelector": q.Labels}
-	var all []kube.Object
-	_, err = listAllPages(ctx, c, r, true, func() { all = nil }, func(raw json.RawMessage) {
-		all = append(all, convertObject(raw))
-	})
-	if err != nil {
-		return nil, err
-	}
-	return all, nil
+	r.isPaged = true
+	all, _, err := listAllPages(ctx, c, r, convertObject)
+	return all, err
 }
 
 // CreateObject creates an object from its JSON manifest. The error is Conflict if the name is
@@ -48,6 +44,7 @@ func (c *client) CreateObject(ctx context.Context, q kube.ObjectQuery, manifest 
 	if err := checkManifestName(q, convertObject(manifest)); err != nil {
 		return err
 	}
+
 	return c.doRequest(ctx, request{
 		action: "create " + q.Resource + " " + q.Namespace + "/" + q.Name,
 		method: http.MethodPost, path: p, body: manifest, params: map[string]string{"fieldManager": kube.FieldManager},
@@ -56,12 +53,11 @@ func (c *client) CreateObject(ctx context.Context, q kube.ObjectQuery, manifest 
 
 // UpdateObject replaces an object, provided that its resourceVersion still matches the manifest's.
 func (c *client) UpdateObject(ctx context.Context, q kube.ObjectQuery, manifest json.RawMessage) error {
-	p, err := resourceRef{
-		group: q.Group, version: q.Version, namespace: q.Namespace, resource: q.Resource, name: q.Name,
-	}.urlPath()
+	p, err := objectPath(q)
 	if err != nil {
 		return invalidError("", "%w", err)
 	}
+
 	object := convertObject(manifest)
 	if err := checkManifestName(q, object); err != nil {
 		return err
@@ -69,6 +65,7 @@ func (c *client) UpdateObject(ctx context.Context, q kube.ObjectQuery, manifest 
 	if object.Version == "" || object.Version == "0" { // the server would overwrite any version
 		return invalidError("", "the manifest has no resourceVersion: read the object and pass its version")
 	}
+
 	return c.doRequest(ctx, request{
 		action: "update " + q.Resource + " " + q.Namespace + "/" + q.Name,
 		method: http.MethodPut, path: p, body: manifest, params: map[string]string{"fieldManager": kube.FieldManager},
@@ -78,19 +75,24 @@ func (c *client) UpdateObject(ctx context.Context, q kube.ObjectQuery, manifest 
 // DeleteObject deletes the object with the given UID. The error is Invalid for an empty name or
 // UID, NotFound if no object has that name, and Conflict if the object has a different UID.
 func (c *client) DeleteObject(ctx context.Context, q kube.ObjectQuery, uid string) error {
-	p, err := resourceRef{
-		group: q.Group, version: q.Version, namespace: q.Namespace, resource: q.Resource, name: q.Name,
-	}.urlPath()
+	p, err := objectPath(q)
 	if err != nil {
 		return invalidError("", "%w", err)
 	}
 	if q.Name == "" || uid == "" {
 		return invalidError("", "the object's name or UID is empty: read the object and pass both")
 	}
+
 	return c.doRequest(ctx, request{
 		action: "delete " + q.Resource + " " + q.Namespace + "/" + q.Name,
 		method: http.MethodDelete, path: p, body: c.newDeleteOptions(uid, nil),
 	}, nil)
+}
+
+// objectPath returns the URL path of the named object or, without a name, of its collection.
+func objectPath(q kube.ObjectQuery) (string, error) {
+	ref := resourceRef{group: q.Group, version: q.Version, namespace: q.Namespace, resource: q.Resource, name: q.Name}
+	return ref.urlPath()
 }
 
 // checkManifestName returns an error unless the query and the manifest name the same object.

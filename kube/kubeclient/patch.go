@@ -39,7 +39,9 @@ func (c *client) PatchNode(ctx context.Context, name string, p kube.NodePatch) (
 	}
 
 	var body mergePatch
-	body.Metadata.Version, body.Metadata.Labels, body.Metadata.Annotations = p.Version, p.Labels, p.Annotations
+	body.Metadata.Version = p.Version
+	body.Metadata.Labels = p.Labels
+	body.Metadata.Annotations = p.Annotations
 	body.Spec.Unschedulable = p.Unschedulable
 	if p.Taints != nil {
 		body.Spec.Taints = new(toAPITaints(*p.Taints))

@@ -5,8 +5,6 @@ import (
 	"errors"
 	"net/http"
 
-	corev1 "k8s.io/api/core/v1"
-	policyv1 "k8s.io/api/policy/v1"
 	"k8s.io/apimachinery/pkg/fields"
 
 	"github.com/ncnkit/lifecycle"
@@ -21,13 +19,13 @@ func (c *client) Pods(ctx context.Context, q kube.PodQuery) (kube.PodList, error
 	if err != nil {
 		return kube.PodList{}, err
 	}
-	var out kube.PodList
-	out.Version, err = listAllPages(ctx, c, r, q.Node == "",
-		func() { out.Pods = nil }, func(p corev1.Pod) { out.Pods = append(out.Pods, convertPod(p)) })
+	r.isPaged = q.Node == ""
+
+	pods, version, err := listAllPages(ctx, c, r, convertPod)
 	if err != nil {
 		return kube.PodList{}, err
 	}
-	return out, nil
+	return kube.PodList{Pods: pods, Version: version}, nil
 }
 
 // Budgets returns the PodDisruptionBudgets in a namespace; "" means all namespaces.
@@ -36,6 +34,7 @@ func (c *client) Budgets(ctx context.Context, namespace string) ([]kube.PodDisru
 	if lifecycle.KindOf(err) != lifecycle.NotFound {
 		return all, err
 	}
+
 	all, err = c.listBudgets(ctx, namespace, "v1beta1") // Kubernetes before 1.21
 	for i := range all {
 		if s := all[i].Selector; s != nil && len(s.MatchLabels) == 0 && len(s.MatchExpressions) == 0 {
@@ -46,20 +45,17 @@ func (c *client) Budgets(ctx context.Context, namespace string) ([]kube.PodDisru
 }
 
 func (c *client) listBudgets(ctx context.Context, namespace, version string) ([]kube.PodDisruptionBudget, error) {
-	p, err := resourceRef{
-		group: "policy", version: version, namespace: namespace, resource: "poddisruptionbudgets",
-	}.urlPath()
+	ref := resourceRef{group: "policy", version: version, namespace: namespace, resource: "poddisruptionbudgets"}
+	p, err := ref.urlPath()
 	if err != nil {
 		return nil, invalidError("", "%w", err)
 	}
-	r := request{action: "list PodDisruptionBudgets", method: http.MethodGet, path: p, mayBeUnserved: true}
-	var all []kube.PodDisruptionBudget
-	_, err = listAllPages(ctx, c, r, true,
-		func() { all = nil }, func(b policyv1.PodDisruptionBudget) { all = append(all, convertBudget(b)) })
-	if err != nil {
-		return nil, err
+
+	r := request{
+		action: "list PodDisruptionBudgets", method: http.MethodGet, path: p, mayBeUnserved: true, isPaged: true,
 	}
-	return all, nil
+	all, _, err := listAllPages(ctx, c, r, convertBudget)
+	return all, err
 }
 
 func newPodListRequest(action string, q kube.PodQuery) (request, error) {
@@ -69,6 +65,7 @@ func newPodListRequest(action string, q kube.PodQuery) (request, error) {
 	}
 	r := request{host: q.Node, action: action, method: http.MethodGet, path: p}
 	r.params = map[string]string{"labelSelector": q.Labels}
+
 	var terms []fields.Selector
 	if q.Node != "" {
 		r.action += " on node " + q.Node

@@ -2,6 +2,7 @@ package kubeclient
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -32,6 +33,7 @@ type request struct {
 	contentType string // content type of body; "" is application/json
 
 	isDryRun      bool
+	isPaged       bool         // read a list in pages of pageSize
 	evictedPod    *kube.PodRef // set for evictions, whose errors are classified differently
 	mayBeUnserved bool         // report an unserved resource as NotFound, not as a wrong server address
 }
@@ -58,13 +60,14 @@ func (c *client) doRequest(ctx context.Context, r request, into any) error {
 	if err != nil {
 		return invalidError(r.host, "%w", err)
 	}
+
 	r.isDryRun = c.isDryRun
 	limited, cancel := context.WithTimeoutCause(ctx, c.cfg.Timeout, fmt.Errorf("%w (%s)", errNoResponse, c.cfg.Timeout))
 	defer cancel()
 
-	t := newRequestTrace()
+	trace := newRequestTrace()
 	for attempt := 0; ; attempt++ {
-		raw, err := r.sendAndReadBody(t.attachToContext(limited), core)
+		raw, err := r.sendAndReadBody(trace.attachToContext(limited), core)
 		if err == nil {
 			err = decodeResponse(raw, into)
 		}
@@ -74,7 +77,7 @@ func (c *client) doRequest(ctx context.Context, r request, into any) error {
 
 		mayRetry := !r.isWrite() && attempt < readRetries
 		if !mayRetry || !waitForRetryAfter(limited, err) {
-			return r.classifyError(ctx, limited, t, err)
+			return r.classifyError(ctx, limited, trace, err)
 		}
 	}
 }
@@ -137,17 +140,15 @@ func (r request) sendOnce(ctx context.Context, core rest.Interface) (io.ReadClos
 	if r.isDryRun {
 		req.Param("dryRun", metav1.DryRunAll)
 	}
+
 	if r.body != nil {
 		raw, err := json.Marshal(r.body)
 		if err != nil {
 			return nil, err
 		}
-		format := r.contentType
-		if format == "" {
-			format = "application/json"
-		}
-		req.Body(raw).SetHeader("Content-Type", format)
+		req.Body(raw).SetHeader("Content-Type", cmp.Or(r.contentType, "application/json"))
 	}
+
 	req.MaxRetries(0) // client-go would sleep silently after a Retry-After response; see waitForRetryAfter
 	return req.Stream(ctx)
 }
@@ -162,6 +163,7 @@ func decodeResponse(raw []byte, into any) error {
 	if head.Kind == "" {
 		return errNotAPIServer
 	}
+
 	if into == nil {
 		return nil
 	}
@@ -198,62 +200,4 @@ func (r resourceRef) urlPath() (string, error) {
 		p = path.Join(p, "namespaces", r.namespace)
 	}
 	return path.Join(p, r.resource, r.name, r.sub), nil
-}
-
-// pageSize limits the number of objects per response in cluster-wide lists, which bounds memory use
-// on both the client and the server.
-const pageSize = "500"
-
-// A listPage is one page of a list response.
-type listPage[T any] struct {
-	Metadata metav1.ListMeta `json:"metadata"`
-	Items    []T             `json:"items"`
-}
-
-// listAllPages calls add for each object in a list and returns the list's resource version. If
-// paged is set, it reads page by page. If the continue token expires, which happens after five
-// minutes, it calls reset and reads the whole list in one request.
-func listAllPages[T any](
-	ctx context.Context, c *client, r request, paged bool, reset func(), add func(T),
-) (string, error) {
-	params := map[string]string{}
-	for name, value := range r.params {
-		params[name] = value
-	}
-	if paged {
-		params["limit"] = pageSize
-	}
-	r.params = params
-
-	reset()
-	for version := ""; ; {
-		var p listPage[T]
-		err := c.doRequest(ctx, r, &p)
-		if err != nil && params["continue"] != "" && isHTTPGone(err) {
-			delete(params, "limit")
-			delete(params, "continue")
-			version = ""
-			reset()
-			continue
-		}
-		if err != nil {
-			return "", err
-		}
-
-		if version == "" {
-			version = p.Metadata.ResourceVersion
-		}
-		for _, item := range p.Items {
-			add(item)
-		}
-		if p.Metadata.Continue == "" {
-			return version, nil
-		}
-		if p.Metadata.Continue == params["continue"] {
-			return "", lifecycle.Wrap(lifecycle.Unavailable.Errorf(
-				"cannot %s: the server keeps returning the same page: check the server and any proxies",
-				r.action), r.host)
-		}
-		params["continue"] = p.Metadata.Continue
-	}
 }

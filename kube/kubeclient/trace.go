@@ -50,6 +50,7 @@ func (t *requestTrace) recordCredentials(name string, values []string) {
 	if !strings.EqualFold(name, "Authorization") {
 		return
 	}
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, value := range values {
@@ -58,6 +59,7 @@ func (t *requestTrace) recordCredentials(name string, values []string) {
 			secret = value
 		}
 		t.secrets = append(t.secrets, secret)
+
 		if plain, err := base64.StdEncoding.DecodeString(secret); err == nil { // basic: user:password
 			if _, password, ok := strings.Cut(string(plain), ":"); ok {
 				t.secrets = append(t.secrets, string(plain), password)

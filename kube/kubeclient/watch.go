@@ -45,7 +45,9 @@ func (c *client) WatchPods(
 	if err != nil {
 		return invalidError(q.Node, "%w", err)
 	}
-	r.params["watch"], r.params["allowWatchBookmarks"] = "true", "true"
+
+	r.params["watch"] = "true"
+	r.params["allowWatchBookmarks"] = "true"
 	r.params["resourceVersion"] = version
 	r.params["timeoutSeconds"] = strconv.Itoa(int(watchTimeout.Seconds()))
 
@@ -53,22 +55,18 @@ func (c *client) WatchPods(
 	defer cancel(nil)
 	timer := time.AfterFunc(c.cfg.Timeout, func() { cancel(fmt.Errorf("%w (%s)", errNoResponse, c.cfg.Timeout)) })
 	defer timer.Stop()
-	t := newRequestTrace()
-	body, err := r.sendWithAuthRetry(t.attachToContext(bounded), core)
+
+	trace := newRequestTrace()
+	body, err := r.sendWithAuthRetry(trace.attachToContext(bounded), core)
 	timer.Stop()
 	if err != nil {
-		return wrapGoneError(r.classifyError(ctx, bounded, t, err), version)
+		return wrapGoneError(r.classifyError(ctx, bounded, trace, err), version)
 	}
 	defer body.Close()
+
 	idleTimer := time.AfterFunc(watchIdleTimeout, func() { cancel(errIdle) })
 	defer idleTimer.Stop()
-
-	err = readWatchEvents(ctx, json.NewDecoder(body), func(listening bool) {
-		idleTimer.Stop() // time spent in the callback does not count as idle
-		if listening {
-			idleTimer.Reset(watchIdleTimeout)
-		}
-	}, handler)
+	err = readWatchEvents(ctx, json.NewDecoder(body), idleTimer, handler)
 
 	var fromHandler handlerError
 	if errors.As(err, &fromHandler) {
@@ -78,26 +76,26 @@ func (c *client) WatchPods(
 	if endedNormally && ctx.Err() == nil {
 		return nil
 	}
-	return wrapGoneError(r.classifyError(ctx, bounded, t, err), version)
+	return wrapGoneError(r.classifyError(ctx, bounded, trace, err), version)
 }
 
 // A handlerError wraps an error from the caller's callback, to distinguish it from connection
 // errors.
 type handlerError struct{ error }
 
-// readWatchEvents reads events until there are no more and calls listen before and after each
-// read.
+// readWatchEvents reads events until there are no more. idleTimer runs only during a read, because
+// time spent in the handler does not count as idle.
 func readWatchEvents(
-	ctx context.Context, events *json.Decoder, listen func(bool), handler func(kube.PodChange) error,
+	ctx context.Context, events *json.Decoder, idleTimer *time.Timer, handler func(kube.PodChange) error,
 ) error {
 	for ctx.Err() == nil {
 		var e struct {
 			Type   string          `json:"type"`
 			Object json.RawMessage `json:"object"`
 		}
-		listen(true)
+		idleTimer.Reset(watchIdleTimeout)
 		err := events.Decode(&e)
-		listen(false)
+		idleTimer.Stop()
 		if syntax := new(json.SyntaxError); errors.As(err, &syntax) {
 			return fmt.Errorf("%w (%w)", errNotAPIServer, err)
 		}
