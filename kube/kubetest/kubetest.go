@@ -63,8 +63,10 @@ func Run(tb TB, h Harness) {
 func (c check) runOn(tb TB, h Harness) {
 	tb.Helper()
 	h.Namespace = cmp.Or(h.Namespace, "kubetest")
-	h.Timeout, h.PollInterval = cmp.Or(h.Timeout, 10*time.Second), cmp.Or(h.PollInterval, 10*time.Millisecond)
-	c.run(&suite{conformance.WithPrefix(tb, c.name), h, fmt.Sprintf("t%d", nameCounter.Add(1))})
+	h.Timeout = cmp.Or(h.Timeout, 10*time.Second)
+	h.PollInterval = cmp.Or(h.PollInterval, 10*time.Millisecond)
+
+	c.run(&suite{TB: conformance.WithPrefix(tb, c.name), Harness: h, prefix: fmt.Sprintf("t%d", nameCounter.Add(1))})
 }
 
 // nameCounter makes the names of objects unique within the process.
@@ -130,9 +132,11 @@ func (s *suite) createPod(name string, change ...func(*kube.Pod)) kube.Pod {
 	for _, f := range change {
 		f(&p)
 	}
+
 	if err := s.AddPod(s.Context(), p); err != nil {
 		s.Fatalf("AddPod: %v", err)
 	}
+
 	var got kube.Pod
 	s.waitUntil("pod "+p.Name+" exists", func() bool {
 		for _, other := range s.listPods(kube.PodQuery{Namespace: p.Namespace}).Pods {
@@ -167,6 +171,7 @@ func (s *suite) findBudget(name string) (kube.PodDisruptionBudget, bool) {
 	if err != nil {
 		s.Fatalf("Budgets: %v", err)
 	}
+
 	for _, b := range all {
 		if b.Name == name {
 			return b, true
@@ -198,7 +203,7 @@ func (s *suite) getNode() kube.Node {
 	return n
 }
 
-// waitUntil waits for cond.
+// waitUntil polls cond, and fails the check if it is not true within the harness's Timeout.
 func (s *suite) waitUntil(what string, cond func() bool) {
 	s.Helper()
 	for deadline := time.Now().Add(s.Timeout); !cond(); time.Sleep(s.PollInterval) {

@@ -13,7 +13,9 @@ func testCreateNode(s *suite) {
 		Meta: kube.Meta{Name: s.uniqueName("node")}, Unschedulable: true,
 		Capacity: map[string]string{"cpu": "8", "memory": "16Gi", "pods": "110", "hugepages-2Mi": "0"},
 	}
+
 	s.assertNoError("CreateNode", s.API.CreateNode(s.Context(), want))
+
 	got, err := s.API.Node(s.Context(), want.Name)
 	s.assertNoError("Node", err)
 	if !got.Unschedulable || !maps.Equal(got.Capacity, want.Capacity) {
@@ -25,7 +27,8 @@ func testCreateNode(s *suite) {
 // A drain compares the creation time of pods with CordonedAt, to recognize those that tolerate the
 // cordon and have returned to the node.
 func testPatchesKeepCordonTime(s *suite) {
-	ctx, key := s.Context(), "kubetest.ncnkit.io/"+s.prefix
+	ctx := s.Context()
+	key := "kubetest.ncnkit.io/" + s.prefix
 	s.assertNoError("Cordon", kube.Cordon(ctx, s.API, s.Node, kube.WithOwner("first")))
 	cordonedAt := s.getNode().CordonedAt
 	assertTimeKept := func(change string, err error) {
@@ -56,8 +59,10 @@ func testPatchesKeepCordonTime(s *suite) {
 }
 
 func testDryRun(s *suite) {
-	ctx, dry := s.Context(), s.API.DryRun()
-	node, pod := s.getNode(), s.createPod("a")
+	ctx := s.Context()
+	dry := s.API.DryRun()
+	node := s.getNode()
+	pod := s.createPod("a")
 
 	other := kube.Node{Meta: kube.Meta{Name: s.uniqueName("node")}}
 	s.assertNoError("CreateNode", dry.CreateNode(ctx, other))

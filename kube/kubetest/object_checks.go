@@ -29,6 +29,7 @@ func (s *suite) readConfigMap(q kube.ObjectQuery) configMap {
 	if err != nil || len(list) != 1 {
 		s.Fatalf("Objects: %v, %v", list, err)
 	}
+
 	var object struct{ Data struct{ Value string } }
 	s.assertNoError("the object's JSON", json.Unmarshal(list[0].JSON, &object))
 	return configMap{list[0].UID, list[0].Version, object.Data.Value}
@@ -37,9 +38,11 @@ func (s *suite) readConfigMap(q kube.ObjectQuery) configMap {
 func testCreateAndDeleteObject(s *suite) {
 	ctx := s.Context()
 	q, created := s.createConfigMap()
+
 	s.assertErrorKind("CreateObject again", s.API.CreateObject(ctx, q, configMap{}.manifest(q)), lifecycle.Conflict)
 	s.assertErrorKind("DeleteObject without a UID", s.API.DeleteObject(ctx, q, ""), lifecycle.Invalid)
 	s.assertErrorKind("DeleteObject with another UID", s.API.DeleteObject(ctx, q, "another"), lifecycle.Conflict)
+
 	s.assertNoError("DeleteObject", s.API.DeleteObject(ctx, q, created.uid))
 	s.assertErrorKind("DeleteObject again", s.API.DeleteObject(ctx, q, created.uid), lifecycle.NotFound)
 }
@@ -49,6 +52,7 @@ func testUpdateObject(s *suite) {
 	update := func(uid, version, value string) error {
 		return s.API.UpdateObject(s.Context(), q, configMap{uid, version, value}.manifest(q))
 	}
+
 	s.assertNoError("UpdateObject", update(first.uid, first.version, "second"))
 	second := s.readConfigMap(q)
 	if second.uid != first.uid || second.version == first.version || second.value != "second" {
@@ -75,6 +79,7 @@ func testUpdateObject(s *suite) {
 
 func testContestedUpdate(s *suite) {
 	q, first := s.createConfigMap()
+
 	var errs [8]error
 	var wg sync.WaitGroup
 	for i := range errs {
@@ -83,6 +88,7 @@ func testContestedUpdate(s *suite) {
 		})
 	}
 	wg.Wait()
+
 	winner := s.readConfigMap(q).value
 	if winner == first.value {
 		s.Errorf("no update was stored: %v", errs)

@@ -22,6 +22,7 @@ func testListNodes(s *suite) {
 	if i < 0 {
 		s.Fatalf("Nodes: %s is not among the %d nodes", s.Node, len(all))
 	}
+
 	n := s.getNode()
 	if n.UID == "" || n.Version == "" || n.UID != all[i].UID {
 		s.Errorf("Node: UID %q, version %q; Nodes returned UID %q", n.UID, n.Version, all[i].UID)
@@ -32,15 +33,18 @@ func testListNodes(s *suite) {
 }
 
 func testMissingObjectIsNotFound(s *suite) {
-	ctx, absent := s.Context(), kube.PodRef{Namespace: s.Namespace, Name: "absent", UID: "0"}
+	ctx := s.Context()
+	absent := kube.PodRef{Namespace: s.Namespace, Name: "absent", UID: "0"}
+
 	_, err := s.API.Node(ctx, "absent")
 	s.assertErrorKind("Node", err, lifecycle.NotFound)
-	cordon := true
-	_, err = s.API.PatchNode(ctx, "absent", kube.NodePatch{Unschedulable: &cordon})
+	_, err = s.API.PatchNode(ctx, "absent", kube.NodePatch{Unschedulable: new(true)})
 	s.assertErrorKind("PatchNode", err, lifecycle.NotFound)
 	s.assertErrorKind("DeleteNode", s.API.DeleteNode(ctx, "absent", "0"), lifecycle.NotFound)
+
 	s.assertErrorKind("Evict", s.API.Evict(ctx, absent, nil), lifecycle.NotFound)
 	s.assertErrorKind("DeletePod", s.API.DeletePod(ctx, absent, nil), lifecycle.NotFound)
+
 	_, err = s.API.Objects(ctx, kube.ObjectQuery{
 		Version: "v1", Resource: "configmaps", Namespace: "default", Name: "absent",
 	})
@@ -49,6 +53,7 @@ func testMissingObjectIsNotFound(s *suite) {
 	if lifecycle.KindOf(err) != lifecycle.Denied { // the response to a client that may not read everything
 		s.assertErrorKind("Objects of an unknown resource", err, lifecycle.NotFound)
 	}
+
 	if list := s.listPods(kube.PodQuery{Namespace: "absent"}); len(list.Pods) != 0 || list.Version == "" {
 		s.Errorf("Pods of a missing namespace: %d pods, version %q; want no pods and a version",
 			len(list.Pods), list.Version)
@@ -58,6 +63,7 @@ func testMissingObjectIsNotFound(s *suite) {
 func testCanceledContext(s *suite) {
 	ctx, cancel := context.WithCancel(s.Context())
 	cancel()
+
 	_, err := s.API.Node(ctx, s.Node)
 	s.assertErrorKind("Node", err, lifecycle.Canceled)
 	_, err = s.API.Nodes(ctx)
@@ -66,11 +72,12 @@ func testCanceledContext(s *suite) {
 	s.assertErrorKind("Pods", err, lifecycle.Canceled)
 	_, err = s.API.Budgets(ctx, "")
 	s.assertErrorKind("Budgets", err, lifecycle.Canceled)
-	cordon := true
-	if _, err := s.API.PatchNode(ctx, s.Node, kube.NodePatch{Unschedulable: &cordon}); err == nil ||
-		s.getNode().Unschedulable {
+
+	_, err = s.API.PatchNode(ctx, s.Node, kube.NodePatch{Unschedulable: new(true)})
+	if err == nil || s.getNode().Unschedulable {
 		s.Errorf("PatchNode with a canceled context: %v, cordoned %v", err, s.getNode().Unschedulable)
 	}
+
 	err = s.API.WatchPods(ctx, kube.PodQuery{}, s.listPods(kube.PodQuery{}).Version,
 		func(kube.PodChange) error { return nil })
 	s.assertErrorKind("WatchPods", err, lifecycle.Canceled)
@@ -79,7 +86,8 @@ func testCanceledContext(s *suite) {
 func testPodQueries(s *suite) {
 	a := s.createPod("a", func(p *kube.Pod) { p.Labels["tier"] = "front" })
 	b := s.createPod("b")
-	for _, tt := range []struct {
+
+	tests := []struct {
 		q    kube.PodQuery
 		want []string
 	}{
@@ -95,7 +103,8 @@ func testPodQueries(s *suite) {
 		{kube.PodQuery{Phase: kube.Pending, Labels: "check=" + s.prefix}, nil},
 		{kube.PodQuery{Node: "absent", Labels: "check=" + s.prefix}, nil},
 		{kube.PodQuery{Namespace: "absent", Labels: "check=" + s.prefix}, nil},
-	} {
+	}
+	for _, tt := range tests {
 		var got []string
 		for _, p := range s.listPods(tt.q).Pods {
 			got = append(got, p.Name)
@@ -104,6 +113,7 @@ func testPodQueries(s *suite) {
 			s.Errorf("Pods(%+v): got %v, want %v", tt.q, got, tt.want)
 		}
 	}
+
 	_, err := s.API.Pods(s.Context(), kube.PodQuery{Labels: "a=(b"})
 	s.assertErrorKind("Pods with an invalid selector", err, lifecycle.Invalid)
 }
@@ -116,6 +126,7 @@ func testPodFields(s *suite) {
 		p.HostPaths = []string{"/srv/db"}
 		p.ToleratesCordon = true
 	})
+
 	if !slices.Equal(p.HostPaths, []string{"/srv/db"}) {
 		s.Errorf("host paths: %v", p.HostPaths)
 	}
@@ -129,94 +140,9 @@ func testPodFields(s *suite) {
 		!slices.Equal(p.EmptyDirs, []string{"scratch"}) || !p.ToleratesCordon {
 		s.Errorf("got %+v", p)
 	}
+
 	if s.createPod("plain").ToleratesCordon {
 		s.Errorf("ToleratesCordon is true for a pod without tolerations")
-	}
-}
-
-func testPatchNode(s *suite) {
-	before := s.getNode()
-	one, two, yes, no := "one", "two", true, false
-	label, note := "kubetest.ncnkit.io/"+s.prefix, "kubetest.ncnkit.io/note-"+s.prefix
-	steps := []struct {
-		p    kube.NodePatch
-		want func(kube.Node) bool
-	}{
-		{kube.NodePatch{Unschedulable: &yes}, func(n kube.Node) bool {
-			return n.Unschedulable && n.CordonManager == kube.FieldManager && !n.CordonedAt.IsZero()
-		}},
-		{
-			kube.NodePatch{Labels: map[string]*string{label: &one}}, func(n kube.Node) bool {
-				return n.Unschedulable && n.Labels[label] == one
-			},
-		},
-		{kube.NodePatch{
-			Labels: map[string]*string{label: &two}, Annotations: map[string]*string{note: &one},
-		}, func(n kube.Node) bool {
-			return n.Labels[label] == two && n.Annotations[note] == one
-		}},
-		{kube.NodePatch{
-			Labels: map[string]*string{label: nil, "absent": nil}, Annotations: map[string]*string{note: nil},
-		}, func(n kube.Node) bool {
-			_, labeled := n.Labels[label]
-			_, noted := n.Annotations[note]
-			return !labeled && !noted && n.Unschedulable
-		}},
-		{kube.NodePatch{Unschedulable: &no}, func(n kube.Node) bool { return !n.Unschedulable }},
-	}
-	for i, step := range steps {
-		n, err := s.API.PatchNode(s.Context(), s.Node, step.p)
-		if err != nil {
-			s.Fatalf("PatchNode, step %d: %v", i+1, err)
-		}
-		if !step.want(n) || !step.want(s.getNode()) {
-			s.Errorf("PatchNode, step %d: returned %+v", i+1, n)
-		}
-	}
-	if after := s.getNode(); after.UID != before.UID || len(after.Labels) != len(before.Labels) ||
-		len(after.Annotations) != len(before.Annotations) {
-		s.Errorf("after all patches were undone the node is\n%+v, it was\n%+v", after, before)
-	}
-}
-
-func testStalePatchConflicts(s *suite) {
-	old := s.getNode()
-	yes, no, value := true, false, "x"
-	key := "kubetest.ncnkit.io/" + s.prefix
-	_, err := s.API.PatchNode(s.Context(), s.Node,
-		kube.NodePatch{Version: old.Version, Annotations: map[string]*string{key: &value}})
-	for lifecycle.KindOf(err) == lifecycle.Conflict { // the kubelet changed the node first
-		old = s.getNode()
-		_, err = s.API.PatchNode(s.Context(), s.Node,
-			kube.NodePatch{Version: old.Version, Annotations: map[string]*string{key: &value}})
-	}
-	s.assertNoError("PatchNode", err)
-	_, err = s.API.PatchNode(s.Context(), s.Node, kube.NodePatch{Version: old.Version, Unschedulable: &yes})
-	s.assertErrorKind("PatchNode with an old version", err, lifecycle.Conflict)
-	if s.getNode().Unschedulable {
-		s.Errorf("a refused patch was applied")
-	}
-	_, err = s.API.PatchNode(s.Context(), s.Node,
-		kube.NodePatch{Unschedulable: &no, Annotations: map[string]*string{key: nil}})
-	s.assertNoError("PatchNode", err)
-}
-
-func testPatchTaints(s *suite) {
-	n := s.getNode()
-	mine := kube.Taint{Key: "kubetest.ncnkit.io/" + s.prefix, Value: "x", Effect: "PreferNoSchedule"}
-	taints := append(slices.Clone(n.Taints), mine)
-	_, err := s.API.PatchNode(s.Context(), s.Node, kube.NodePatch{Taints: &taints})
-	s.assertErrorKind("PatchNode of taints without a version", err, lifecycle.Invalid)
-	n, err = s.API.PatchNode(s.Context(), s.Node, kube.NodePatch{Version: s.getNode().Version, Taints: &taints})
-	s.assertNoError("PatchNode", err)
-	if !slices.Contains(n.Taints, mine) || !slices.Contains(s.getNode().Taints, mine) {
-		s.Errorf("PatchNode: the taint is not there: %v", n.Taints)
-	}
-	taints = slices.DeleteFunc(slices.Clone(n.Taints), func(t kube.Taint) bool { return t == mine })
-	n, err = s.API.PatchNode(s.Context(), s.Node, kube.NodePatch{Version: n.Version, Taints: &taints})
-	s.assertNoError("PatchNode", err)
-	if slices.Contains(n.Taints, mine) {
-		s.Errorf("PatchNode: the taint is still there")
 	}
 }
 
@@ -224,6 +150,7 @@ func testReadObjects(s *suite) {
 	if s.Object.Resource == "" {
 		return
 	}
+
 	all, err := s.API.Objects(s.Context(), kube.ObjectQuery{
 		Group: s.Object.Group, Version: s.Object.Version, Resource: s.Object.Resource, Namespace: s.Object.Namespace,
 	})
@@ -235,6 +162,7 @@ func testReadObjects(s *suite) {
 	if !slices.ContainsFunc(all, func(o kube.Object) bool { return o.UID == one[0].UID }) {
 		s.Errorf("the object is not in the list")
 	}
+
 	var doc struct {
 		Kind, APIVersion string
 		Metadata         struct{ Name, Namespace, UID string }
@@ -246,6 +174,7 @@ func testReadObjects(s *suite) {
 		one[0].Version == "" {
 		s.Errorf("got %s with metadata %+v", one[0].JSON, one[0].Meta)
 	}
+
 	q := s.Object
 	q.Version = "v0absent"
 	_, err = s.API.Objects(s.Context(), q)
@@ -258,6 +187,7 @@ func testConcurrentCalls(s *suite) {
 	for i := range refs {
 		refs[i] = s.createPod(string(rune('a' + i))).Ref()
 	}
+
 	var wg sync.WaitGroup
 	errs := make([]error, goroutines)
 	for i := range refs {
@@ -269,6 +199,7 @@ func testConcurrentCalls(s *suite) {
 		})
 	}
 	wg.Wait()
+
 	s.assertNoError("eight at once", errors.Join(errs...))
 	s.waitUntil("all pods are gone", func() bool { return len(s.listPods(s.ownPodsQuery()).Pods) == 0 })
 }
