@@ -69,11 +69,8 @@ var _ crus.Boot = (*client)(nil)
 // Unknown if the response to Start was lost; Unauthenticated, Denied, Unavailable, Canceled and
 // Timeout.
 func New(cfg Config) crus.Boot {
-	return &client{
-		httpx.New(httpx.Config{
-			Service: "BOS", URL: cfg.URL, HTTP: cfg.HTTP, Tokens: cfg.Tokens, MaxBytes: 64 << 20,
-		}), cfg,
-	}
+	httpConfig := httpx.Config{Service: "BOS", URL: cfg.URL, HTTP: cfg.HTTP, Tokens: cfg.Tokens, MaxBytes: 64 << 20}
+	return &client{http: httpx.New(httpConfig), cfg: cfg}
 }
 
 // getJSON sends a GET request to BOS. A 404 counts as NotFound only if BOS itself sent it, because
@@ -105,12 +102,14 @@ func (c *client) checkTemplateCoversNodes(ctx context.Context, name string, xnam
 	if name == "" {
 		return lifecycle.Invalid.Errorf("BOS needs the name of a template")
 	}
+
 	var template struct {
 		Sets map[string]bootSet `json:"boot_sets"`
 	}
 	if err := c.getJSON(ctx, "/v2/sessiontemplates/"+url.PathEscape(name), nil, &template); err != nil {
 		return err
 	}
+
 	if !c.cfg.SkipValidation {
 		var verdict string // BOS returns status 200 whether or not the template is valid
 		if err := c.getJSON(ctx, "/v2/sessiontemplatesvalid/"+url.PathEscape(name), nil, &verdict); err != nil {
@@ -136,7 +135,9 @@ func (c *client) checkTemplateCoversNodes(ctx context.Context, name string, xnam
 			covered[x] = true
 		}
 	}
-	if missing := slices.DeleteFunc(slices.Clone(xnames), func(x string) bool { return covered[x] }); len(missing) > 0 {
+
+	missing := slices.DeleteFunc(slices.Clone(xnames), func(x string) bool { return covered[x] })
+	if len(missing) > 0 {
 		return lifecycle.Invalid.Errorf("%w", &crus.UncoveredError{Template: name, Nodes: missing, Groups: groups})
 	}
 	return nil
@@ -248,6 +249,7 @@ func (c *client) readComponents(ctx context.Context, xnames []string) (map[strin
 func (c *client) readSessionsByNode(ctx context.Context, id string, query url.Values) (map[string]session, error) {
 	var all []session
 	err := c.getJSON(ctx, "/v2/sessions", query, &all)
+
 	byNode := map[string]session{}
 	for _, s := range all {
 		for x := range strings.SplitSeq(s.Limit, ",") {
@@ -288,21 +290,21 @@ func (c *client) Status(ctx context.Context, id string, xnames []string) ([]crus
 	return all, nil
 }
 
-func bootStateOf(id string, n component, s session) (crus.BootState, string) {
-	isOurs := isSessionOfRequest(n.Session, id)
+func bootStateOf(id string, node component, s session) (crus.BootState, string) {
+	isOurs := isSessionOfRequest(node.Session, id)
 	switch {
-	case isOurs && n.Enabled:
-		return crus.BootRunning, n.Status.Status
-	case isOurs && n.Status.Status == "stable" && n.Error != withdrawnMessage:
+	case isOurs && node.Enabled:
+		return crus.BootRunning, node.Status.Status
+	case isOurs && node.Status.Status == "stable" && node.Error != withdrawnMessage:
 		return crus.BootDone, ""
 	case isOurs:
-		return crus.BootFailed, cmp.Or(n.Error, n.Status.Status)
+		return crus.BootFailed, cmp.Or(node.Error, node.Status.Status)
 	case s.Name == "":
 		return crus.BootNone, "BOS has no session for the node"
 	case s.Status.Status == "pending":
 		return crus.BootRunning, "the session " + s.Name + " is pending"
-	case n.Enabled || s.hasAccepted(n.ID):
-		return crus.BootFailed, fmt.Sprintf("the session %q has taken over the node", n.Session)
+	case node.Enabled || s.hasAccepted(node.ID):
+		return crus.BootFailed, fmt.Sprintf("the session %q has taken over the node", node.Session)
 	}
 	return crus.BootSkipped, cmp.Or(s.Status.Error, "BOS left the node out: is it locked or disabled in HSM?")
 }
@@ -320,27 +322,42 @@ func (c *client) Cancel(ctx context.Context, id string, xnames []string) error {
 }
 
 func (c *client) cancelPendingReboots(ctx context.Context, id string, xnames []string) error {
+	if err := c.deletePendingSessions(ctx, id, xnames); err != nil {
+		return err
+	}
+	return c.disableComponents(ctx, id, xnames)
+}
+
+// deletePendingSessions deletes the request's pending sessions that include any of the nodes.
+func (c *client) deletePendingSessions(ctx context.Context, id string, xnames []string) error {
 	pending, err := c.readSessionsByNode(ctx, id, url.Values{"status": {"pending"}})
 	if err != nil {
 		return err
 	}
-	isDeleted := map[string]bool{"": true}
-	for _, x := range xnames {
-		if name := pending[x].Name; !isDeleted[name] {
-			isDeleted[name] = true
-			r := httpx.Request{
-				Method: http.MethodDelete, Path: "/v2/sessions/" + url.PathEscape(name), Repeatable: true,
-			}
-			if _, err := c.http.Do(ctx, r, nil); err != nil && !errors.Is(err, lifecycle.NotFound) {
-				return err
-			}
+
+	isDeleted := map[string]bool{}
+	for _, xname := range xnames {
+		name := pending[xname].Name
+		if name == "" || isDeleted[name] {
+			continue
+		}
+		isDeleted[name] = true
+
+		r := httpx.Request{Method: http.MethodDelete, Path: "/v2/sessions/" + url.PathEscape(name), Repeatable: true}
+		if _, err := c.http.Do(ctx, r, nil); err != nil && !errors.Is(err, lifecycle.NotFound) {
+			return err
 		}
 	}
+	return nil
+}
 
+// disableComponents stops BOS from working on the nodes that it is rebooting for the request.
+func (c *client) disableComponents(ctx context.Context, id string, xnames []string) error {
 	components, err := c.readComponents(ctx, xnames)
 	if err != nil {
 		return err
 	}
+
 	for _, x := range xnames {
 		if n := components[x]; n.Enabled && isSessionOfRequest(n.Session, id) {
 			r := httpx.Request{Method: http.MethodPatch, Path: "/v2/components/" + url.PathEscape(x), Repeatable: true,
