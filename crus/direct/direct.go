@@ -98,6 +98,7 @@ func New(cfg Config) crus.Boot {
 	if cfg.Journal == nil {
 		cfg.Journal = journal.NewMemory()
 	}
+
 	var invalid error
 	switch {
 	case cfg.Script == "":
@@ -108,6 +109,7 @@ func New(cfg Config) crus.Boot {
 	default:
 		cfg.Command = cfg.Shell.rebootFunc(cfg.Script)
 	}
+
 	return &booter{
 		cfg: cfg, starts: crus.NewStartLimiter(MaxCommands), commands: make(slots.Pool, MaxCommands),
 		wlmCalls: make(chan struct{}, maxWLMCalls), invalid: invalid,
@@ -154,7 +156,7 @@ func (b *booter) CheckCanBoot(ctx context.Context, template string, nodes []stri
 }
 
 func (b *booter) checkConfig(template string) error {
-	image, ok := b.cfg.Images[template]
+	image, hasImage := b.cfg.Images[template]
 	hasBMCAndWLM := b.cfg.BMC != nil && b.cfg.WLM != nil
 	switch {
 	case b.invalid != nil:
@@ -173,7 +175,7 @@ func (b *booter) checkConfig(template string) error {
 		return lifecycle.Invalid.Errorf("Images need a boot script service: set BSS")
 	case b.cfg.BSS == nil:
 		return nil
-	case !ok:
+	case !hasImage:
 		return lifecycle.NotFound.Errorf("there is no image %q: add it to Images", template)
 	case image.Kernel == "" || image.Initrd == "" || image.Params == "":
 		return lifecycle.Invalid.Errorf(
@@ -227,7 +229,8 @@ func (b *booter) runOrResumeReboot(ctx context.Context, run string, args rebootA
 	if err == nil {
 		status = journal.StatusOf(records)
 	}
-	isOpen, isRetry := status.State == lifecycle.StateOpen, hasEndedInOutage(records)
+	isOpen := status.State == lifecycle.StateOpen
+	isRetry := hasEndedInOutage(records)
 	if !isOpen && !isRetry && !errors.Is(err, lifecycle.NotFound) {
 		return err
 	}
@@ -263,6 +266,7 @@ func (b *booter) runOrResumeReboot(ctx context.Context, run string, args rebootA
 		}
 		args.HasHistory = err == nil
 	}
+
 	plan := b.buildRebootPlan(args, nil)
 	plan.ID = run
 	return engine.Run(ctx, plan, opts...)
@@ -338,6 +342,7 @@ func (b *booter) isBootConfirmed(ctx context.Context, args rebootArgs, began tim
 	if b.cfg.BSS == nil {
 		return true, nil
 	}
+
 	fetched, err := b.cfg.BSS.LastFetchTime(ctx, args.Node, bss.BootScript)
 	isMissing := errors.Is(err, lifecycle.NotFound)
 	switch {

@@ -21,7 +21,7 @@ const bootTimeJitter = 3 * time.Second
 
 // outageError ends a reboot whose command could not start or finish because slurmctld was down. The
 // session then waits, as for any outage, and keeps the node drained. Its next call to Start retries
-// the run, also after a crash, because the journal stores this error.
+// the run, even after a crash, because the journal stores this error.
 type outageError struct {
 	Before *stateBeforeCommand `json:"before,omitempty"` // nil if the command has not run
 	Err    error               `json:"-"`

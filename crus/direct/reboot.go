@@ -56,6 +56,7 @@ func (b *booter) newPlanner(failed *stateBeforeCommand) lifecycle.Planner {
 func (b *booter) buildRebootPlan(a rebootArgs, failed *stateBeforeCommand) *lifecycle.Plan {
 	args, _ := json.Marshal(a) // cannot fail for strings and numbers
 	p := &lifecycle.Plan{Kind: runKind, Target: a.Node + ".boot", Args: args}
+
 	if b.cfg.BSS != nil {
 		image := b.cfg.Images[a.Template]
 		p.Steps = append(p.Steps, lifecycle.Step{
@@ -63,6 +64,7 @@ func (b *booter) buildRebootPlan(a rebootArgs, failed *stateBeforeCommand) *life
 			Do: func(ctx context.Context) error { return b.setBootImageInBSS(ctx, a.Node, image) },
 		})
 	}
+
 	if b.cfg.Command != nil {
 		p.Steps = append(p.Steps, lifecycle.Step{
 			ID: stepCommand, Summary: "run the configured reboot command", Effect: lifecycle.OneShot,
@@ -80,6 +82,7 @@ func (b *booter) buildRebootPlan(a rebootArgs, failed *stateBeforeCommand) *life
 			},
 		})
 	}
+
 	if b.cfg.Power != nil {
 		p.Steps = append(p.Steps, b.powerCycleSteps(a.Node)...)
 	}
@@ -96,6 +99,7 @@ func (b *booter) powerCycleSteps(node string) []lifecycle.Step {
 			return f(ctx, bmc)
 		}
 	}
+
 	var steps []lifecycle.Step
 	if device := b.bootDevice(); device != power.DeviceNone {
 		steps = append(steps, lifecycle.Step{
@@ -103,18 +107,22 @@ func (b *booter) powerCycleSteps(node string) []lifecycle.Step {
 			Do: withBMC(b.setBootDevice),
 		})
 	}
-	return append(steps, []lifecycle.Step{
-		{ID: stepPowerOff, Summary: "shut the node down", Effect: lifecycle.Idempotent,
-			Timeout: idleTimeout + lifecycle.DefaultStepTimeout,
-			Do: withBMC(func(ctx context.Context, bmc power.BMC) error {
-				if _, err := b.awaitDrainedAndIdle(ctx, node, b.readWLMState); err != nil {
-					return err
-				}
-				return power.TurnOff(ctx, b.cfg.Power, bmc, power.WithSoftShutdownFirst(shutdownTime))
-			})},
-		{ID: "power-on", Summary: "turn the node on", Effect: lifecycle.Idempotent,
-			Do: withBMC(func(ctx context.Context, bmc power.BMC) error { return power.TurnOn(ctx, b.cfg.Power, bmc) })},
-	}...)
+
+	powerOff := lifecycle.Step{
+		ID: stepPowerOff, Summary: "shut the node down", Effect: lifecycle.Idempotent,
+		Timeout: idleTimeout + lifecycle.DefaultStepTimeout,
+		Do: withBMC(func(ctx context.Context, bmc power.BMC) error {
+			if _, err := b.awaitDrainedAndIdle(ctx, node, b.readWLMState); err != nil {
+				return err
+			}
+			return power.TurnOff(ctx, b.cfg.Power, bmc, power.WithSoftShutdownFirst(shutdownTime))
+		}),
+	}
+	powerOn := lifecycle.Step{
+		ID: "power-on", Summary: "turn the node on", Effect: lifecycle.Idempotent,
+		Do: withBMC(func(ctx context.Context, bmc power.BMC) error { return power.TurnOn(ctx, b.cfg.Power, bmc) }),
+	}
+	return append(steps, powerOff, powerOn)
 }
 
 // setBootDevice sets the boot override. A BMC that does not support overrides is tolerated, unless
@@ -135,7 +143,7 @@ func (b *booter) runSiteRebootCommand(ctx context.Context, a rebootArgs, failed 
 	if err != nil {
 		return err
 	}
-	if failed != nil && !failed.isUnchanged(before) { // Status will tell what has become of the node
+	if failed != nil && !failed.isUnchanged(before) { // Status will report what happened to the node
 		return newOutageError(nil, errors.New("the command is not repeated, because it may have rebooted the node"))
 	}
 
@@ -166,6 +174,7 @@ func (b *booter) awaitDrainedAndIdle(
 	if b.cfg.WLM == nil {
 		return state, nil
 	}
+
 	const what = "the node to be drained and idle"
 	err = lifecycle.Wait(ctx, what, pollInterval, idleTimeout, func(ctx context.Context) (bool, string, error) {
 		nodes, err := read(ctx, node)
@@ -209,6 +218,7 @@ func (b *booter) setBootImageInBSS(ctx context.Context, xname string, image Imag
 			return nil
 		})
 	}
+
 	err := update()
 	if err == nil {
 		return nil

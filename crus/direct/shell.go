@@ -69,6 +69,7 @@ func (s Shell) runCheckScript(ctx context.Context, name, script, node string) (s
 	if !ok {
 		return out, err
 	}
+
 	withOutput := *exit
 	withOutput.Stderr = lastBytes(strings.TrimSpace(out + "\n" + exit.Stderr)) // NHC writes to standard output
 	if exit.Status == sshFailed {
