@@ -64,6 +64,7 @@ func (c *Client) listMembers(ctx context.Context, label string) ([]string, error
 	if label == "" {
 		return nil, lifecycle.Invalid.Errorf("the group has no label")
 	}
+
 	var response struct {
 		IDs []string `json:"ids"`
 	}
@@ -73,38 +74,47 @@ func (c *Client) listMembers(ctx context.Context, label string) ([]string, error
 
 // Add implements [crus.Groups]. It sends one request per node, as HSM requires.
 func (c *Client) Add(ctx context.Context, label string, xnames []string) error {
-	return lifecycle.Wrap(c.addOrRemoveMembers(ctx, label, xnames, true), "")
+	return lifecycle.Wrap(c.setMembership(ctx, label, xnames, inGroup), "")
 }
 
 // Remove implements [crus.Groups]. It sends one request per node, as HSM requires.
 func (c *Client) Remove(ctx context.Context, label string, xnames []string) error {
-	return lifecycle.Wrap(c.addOrRemoveMembers(ctx, label, xnames, false), "")
+	return lifecycle.Wrap(c.setMembership(ctx, label, xnames, notInGroup), "")
 }
 
-// addOrRemoveMembers adds nodes to the group, or removes them.
-func (c *Client) addOrRemoveMembers(ctx context.Context, label string, xnames []string, add bool) error {
+// The values of wantMember in setMembership.
+const (
+	inGroup    = true
+	notInGroup = false
+)
+
+// setMembership adds nodes to the group, or removes them.
+func (c *Client) setMembership(ctx context.Context, label string, xnames []string, wantMember bool) error {
 	members, err := c.listMembers(ctx, label)
 	if err != nil {
 		return err
 	}
+
 	for _, x := range xnames {
-		if slices.Contains(members, x) == add {
+		if slices.Contains(members, x) == wantMember {
 			continue
 		}
+
 		r := httpx.Request{
 			Method: http.MethodDelete, Path: membersPath(label) + "/" + url.PathEscape(x), Repeatable: true,
 		}
-		if add {
+		if wantMember {
 			r = httpx.Request{
 				Method: http.MethodPost, Path: membersPath(label), JSON: map[string]string{"id": x}, Repeatable: true,
 			}
 		}
+
 		_, err := c.http.Do(ctx, r, nil)
 		// Either someone else just made the same change, or HSM rejected it. Re-read the group to
 		// find out which.
 		if errors.Is(err, lifecycle.Conflict) || errors.Is(err, lifecycle.NotFound) {
 			now, readErr := c.listMembers(ctx, label)
-			if readErr == nil && slices.Contains(now, x) == add {
+			if readErr == nil && slices.Contains(now, x) == wantMember {
 				err = nil
 			}
 		}
@@ -121,6 +131,7 @@ func (c *Client) addOrRemoveMembers(ctx context.Context, label string, xnames []
 func (c *Client) NodeNames(ctx context.Context, xnames []string) ([]string, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if slices.ContainsFunc(xnames, func(x string) bool { return c.nids[x] == "" }) {
 		all, err := c.listNodes(ctx)
 		if err != nil {
@@ -133,6 +144,7 @@ func (c *Client) NodeNames(ctx context.Context, xnames []string) ([]string, erro
 			}
 		}
 	}
+
 	names := make([]string, len(xnames))
 	for i, x := range xnames {
 		names[i] = c.nids[x]
