@@ -20,6 +20,7 @@ func (Local) Run(ctx context.Context, _ lifecycle.Node, cmd lifecycle.Command) (
 	if err := cmd.Check(); err != nil {
 		return lifecycle.Result{}, err
 	}
+
 	var stderr output.Tail
 	sh := exec.CommandContext(ctx, "sh", "-c", cmd.Script)
 	sh.Stdin = strings.NewReader(strings.Join(cmd.Args, "\n") + "\n")

@@ -28,6 +28,7 @@ func parseNodeLine(line string) (name string, n crus.Node, ok bool) {
 		}
 		return ""
 	}
+
 	name, n.State = field(nameField), field(stateField)
 	if name == "" || n.State == "" {
 		return "", crus.Node{}, false
@@ -41,16 +42,20 @@ func parseNodeLine(line string) (name string, n crus.Node, ok bool) {
 	has := func(states ...string) bool {
 		return slices.ContainsFunc(words, func(word string) bool { return slices.Contains(states, word) })
 	}
+
 	n.Busy = has("ALLOCATED", "MIXED", completing)
 	n.Down = has("DOWN")
 	n.Drained = has("DRAIN", "FAIL")
 	n.Invalid = has("INVALID_REG")
 	n.PoweringUp = n.Busy && has("POWERED_DOWN", "POWERING_UP")
+
 	isRebootPending := has("REBOOT_REQUESTED") && !n.Down
 	n.Rebooting = has("REBOOT_ISSUED") || isRebootPending
+
 	isTurningOff := has("POWER_DOWN", "POWERING_DOWN")
 	isPowerSaving := isTurningOff || has("POWERED_DOWN")
 	n.Asleep = !n.Busy && isPowerSaving
+
 	n.Idle = has("IDLE", "DOWN") && !n.Busy && !n.Rebooting && !isTurningOff
 	n.Responding = !has("UNKNOWN", "FUTURE", "NOT_RESPONDING", "REBOOT_ISSUED", "POWERED_DOWN", "POWERING_DOWN",
 		"POWERING_UP")

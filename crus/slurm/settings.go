@@ -24,6 +24,7 @@ func (w *wlm) readSettings(ctx context.Context) (s crus.WLMSettings, err error) 
 	if err := w.checkMinSlurmVersion(ctx); err != nil {
 		return s, err
 	}
+
 	out, err := w.runScontrolOrSqueue(ctx, showCommand, "show", "config")
 	if err != nil {
 		return s, err
@@ -53,6 +54,7 @@ func parseConfig(text string) (s crus.WLMSettings, err error) {
 		key, value, _ := strings.Cut(line, "=")
 		config[strings.TrimSpace(key)] = strings.TrimSpace(value)
 	}
+
 	s.CanReboot = config["RebootProgram"] != "" && config["RebootProgram"] != "(null)"
 	s.ResumesBootedNodes = config["ReturnToService"] == "2"
 	if timeout := config["ResumeTimeout"]; timeout != "INFINITE" {

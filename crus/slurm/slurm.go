@@ -99,6 +99,7 @@ func (w *wlm) readNodes(ctx context.Context, ids []string) ([]crus.Node, error) 
 	if err != nil {
 		return nil, err
 	}
+
 	found := map[string]crus.Node{}
 	for _, list := range chunkNodeLists(names) {
 		out, err := w.scontrolShowNodes(ctx, list)
@@ -162,12 +163,14 @@ func (w *wlm) readJobs(ctx context.Context, names []string) (map[string]nodeJobs
 		if err != nil {
 			return nil, err
 		}
+
 		for line := range strings.FieldsSeq(out) {
 			hosts, job, _ := strings.Cut(line, "/")
 			state, id, _ := strings.Cut(job, "/")
 			if hosts == "" { // the job has left all its nodes
 				continue
 			}
+
 			busy, err := lifecycle.ExpandHosts(hosts)
 			if err != nil {
 				return nil, lifecycle.Internal.Errorf("cannot parse the output of squeue: %w", err)
@@ -193,6 +196,7 @@ func (w *wlm) checkMinSlurmVersion(ctx context.Context) error {
 	if w.isSupported.Load() {
 		return nil
 	}
+
 	out, err := w.runScontrolOrSqueue(ctx, showCommand, "--version")
 	if err != nil {
 		return err
@@ -201,6 +205,7 @@ func (w *wlm) checkMinSlurmVersion(ctx context.Context) error {
 		return lifecycle.Invalid.Errorf("%.60q is not supported: upgrade to Slurm %s or later", strings.TrimSpace(out),
 			oldestVersion)
 	}
+
 	w.isSupported.Store(true)
 	return nil
 }
@@ -210,10 +215,12 @@ func (w *wlm) PartitionNodes(ctx context.Context, partition string) (nodes []str
 	if w.cfg.Names != nil {
 		return nil, lifecycle.Invalid.Errorf("this site names nodes by xnames: select them by a group")
 	}
+
 	out, err := w.scontrolShowNodes(ctx)
 	if err != nil {
 		return nil, lifecycle.Wrap(err, "")
 	}
+
 	for line := range strings.Lines(out) {
 		name, _, ok := parseNodeLine(line)
 		found := partitionsField.FindStringSubmatch(line)
@@ -238,6 +245,7 @@ func (w *wlm) slurmNames(ctx context.Context, xnames []string) (names []string, 
 			return nil, err
 		}
 	}
+
 	if len(names) != len(xnames) {
 		return nil, lifecycle.Internal.Errorf("Config.Names returned %d names for %d nodes", len(names), len(xnames))
 	}
@@ -315,9 +323,10 @@ func (w *wlm) scontrolUpdateNodes(ctx context.Context, xnames []string, change .
 	if i := slices.Index(names, ""); i >= 0 {
 		return lifecycle.NotFound.Errorf("%s has no name in Slurm: correct Config.Names", xnames[i])
 	}
+
 	for _, list := range chunkNodeLists(names) {
-		if _, err := w.runScontrolOrSqueue(ctx, updateCommand,
-			append([]string{"update", "NodeName=" + list}, change...)...); err != nil {
+		args := append([]string{"update", "NodeName=" + list}, change...)
+		if _, err := w.runScontrolOrSqueue(ctx, updateCommand, args...); err != nil {
 			return err
 		}
 	}
@@ -327,12 +336,14 @@ func (w *wlm) scontrolUpdateNodes(ctx context.Context, xnames []string, change .
 func (w *wlm) runScontrolOrSqueue(ctx context.Context, name string, args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
+
 	run := func(ctx context.Context, cmd lifecycle.Command) (lifecycle.Result, error) {
 		return w.cfg.Runner.Run(ctx, w.cfg.Node, cmd)
 	}
 	out, err := output.Collect(ctx, run, lifecycle.Command{
 		Name: name, Script: Scripts()[name], Args: args, ReadOnly: name != updateCommand,
 	})
+
 	var exit *lifecycle.ExitError
 	if errors.As(err, &exit) {
 		err = &lifecycle.Error{Kind: classifyExitError(exit, name), Err: err}
@@ -340,31 +351,38 @@ func (w *wlm) runScontrolOrSqueue(ctx context.Context, name string, args ...stri
 	return string(out.Stdout), err
 }
 
+// errorMessages lists Slurm's error messages and their kinds. The first match applies.
+var errorMessages = []struct {
+	text string
+	kind lifecycle.Kind
+}{
+	{"Unable to contact slurm controller", lifecycle.Unavailable},
+	{"Munge", lifecycle.Unavailable}, // munged is being restarted
+	{"authentication error", lifecycle.Unavailable},
+	{"timed out", lifecycle.Unknown},
+	{"missing socket", lifecycle.Unknown}, // slurmctld ended before it responded
+	{"Zero Bytes were transmitted", lifecycle.Unknown},
+	{"Invalid user id", lifecycle.Denied},
+	{"ermission denied", lifecycle.Denied},
+	{"Invalid node name", lifecycle.NotFound},
+}
+
+// commandNotFound is the shell's exit status if scontrol is not installed.
+const commandNotFound = 127
+
 // classifyExitError returns the error kind that scontrol's message indicates.
 func classifyExitError(exit *lifecycle.ExitError, name string) lifecycle.Kind {
-	for _, r := range []struct {
-		text string
-		kind lifecycle.Kind
-	}{
-		{"Unable to contact slurm controller", lifecycle.Unavailable},
-		{"Munge", lifecycle.Unavailable}, // munged is being restarted
-		{"authentication error", lifecycle.Unavailable},
-		{"timed out", lifecycle.Unknown},
-		{"missing socket", lifecycle.Unknown}, // slurmctld ended before it responded
-		{"Zero Bytes were transmitted", lifecycle.Unknown},
-		{"Invalid user id", lifecycle.Denied},
-		{"ermission denied", lifecycle.Denied},
-		{"Invalid node name", lifecycle.NotFound},
-	} {
-		switch {
-		case !strings.Contains(exit.Stderr, r.text):
-		case r.kind == lifecycle.Unknown && name != updateCommand:
-			return lifecycle.Unavailable
-		default:
-			return r.kind
+	for _, message := range errorMessages {
+		if !strings.Contains(exit.Stderr, message.text) {
+			continue
 		}
+		if message.kind == lifecycle.Unknown && name != updateCommand { // a read can be repeated
+			return lifecycle.Unavailable
+		}
+		return message.kind
 	}
-	if exit.Status == 127 {
+
+	if exit.Status == commandNotFound {
 		return lifecycle.Invalid
 	}
 	return lifecycle.Internal
