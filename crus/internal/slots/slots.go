@@ -26,9 +26,11 @@ func (p Pool) Take(
 		return release, nil
 	default:
 	}
+
 	const what = "a free reboot slot"
 	lifecycle.NotifyWaiting(ctx, what, fmt.Sprintf("reboot commands are running for %d other nodes", cap(p)))
 	defer lifecycle.NotifyWaitEnded(ctx, what)
+
 	for err == nil {
 		select {
 		case p <- struct{}{}:
