@@ -130,8 +130,12 @@ func parseCordonMark(text string) cordonMark {
 		return cordonMark{text, foreignEpoch}
 	}
 	epoch, err := strconv.ParseInt(text[i+1:], 10, 64)
+	if err != nil {
+		return cordonMark{text, foreignEpoch}
+	}
+
 	mark := cordonMark{text[:i], epoch}
-	if err != nil || epoch < 0 || mark.String() != text {
+	if epoch < 0 || mark.String() != text {
 		return cordonMark{text, foreignEpoch}
 	}
 	return mark
