@@ -30,6 +30,7 @@ func (e *StuckError) Error() string {
 	if len(e.Blockers) == 0 {
 		return "all pods appear to be gone, but the API server has not confirmed it"
 	}
+
 	var text []string
 	for _, b := range e.Blockers {
 		text = append(text, fmt.Sprintf("%s (waited %v)", b, e.Time.Sub(b.Since).Round(time.Second)))
@@ -44,8 +45,8 @@ func (e *StuckError) Error() string {
 // remainingPodsError returns the error of a drain whose context has ended.
 func (d *drainer) remainingPodsError(ctx context.Context) error {
 	e := &StuckError{Node: d.node, Time: time.Now()}
-	for _, t := range d.order {
-		if b, stuck := d.describeBlocker(t); stuck || len(d.holds) == 0 {
+	for _, eviction := range d.order {
+		if b, stuck := d.describeBlocker(eviction); stuck || len(d.holds) == 0 {
 			e.Blockers = append(e.Blockers, b)
 		}
 	}
@@ -62,36 +63,37 @@ func (d *drainer) remainingPodsError(ctx context.Context) error {
 
 // describeBlocker describes what a pod is waiting for and reports whether the pod blocks the
 // drain.
-func (d *drainer) describeBlocker(t *podEviction) (b Blocker, stuck bool) {
-	b = Blocker{Pod: t.pod.Ref(), Owner: controllerName(t.pod), Since: t.since}
+func (d *drainer) describeBlocker(eviction *podEviction) (b Blocker, stuck bool) {
+	b = Blocker{Pod: eviction.pod.Ref(), Owner: controllerName(eviction.pod), Since: eviction.since}
 	blocked := (*BlockedError)(nil)
 	switch {
-	case d.holds[t] != nil:
-		b.Reason, b.Budgets = d.holds[t].explain()
+	case d.holds[eviction] != nil:
+		b.Reason, b.Budgets = d.holds[eviction].explain()
 		stuck = true
-	case t.state == stateMaybeGone:
+	case eviction.state == stateMaybeGone:
 		b.Reason = "the pod appears to be gone, but the API server has not confirmed it"
-	case t.state == stateRefused:
-		b.Reason, stuck = t.lastErr.Error(), true
-	case t.state == stateTerminating:
-		b.Reason, stuck = d.explainTerminatingPod(t)
-	case t.lastErr == nil:
+	case eviction.state == stateRefused:
+		b.Reason, stuck = eviction.lastErr.Error(), true
+	case eviction.state == stateTerminating:
+		b.Reason, stuck = d.explainTerminatingPod(eviction)
+	case eviction.lastErr == nil:
 		b.Reason = "the pod is waiting to be evicted"
-	case errors.As(t.lastErr, &blocked):
-		b.Reason, b.Budgets = d.explainBlockedEviction(t, blocked)
+	case errors.As(eviction.lastErr, &blocked):
+		b.Reason, b.Budgets = d.explainBlockedEviction(eviction, blocked)
 		stuck = true
 	default:
-		b.Reason, stuck = "the pod cannot be evicted: "+t.lastErr.Error(), true
+		b.Reason, stuck = "the pod cannot be evicted: "+eviction.lastErr.Error(), true
 	}
 	return b, stuck
 }
 
-func (d *drainer) explainBlockedEviction(t *podEviction, blocked *BlockedError) (string, []BudgetStatus) {
-	known, ok := d.budgets[t.pod.Namespace]
+func (d *drainer) explainBlockedEviction(eviction *podEviction, blocked *BlockedError) (string, []BudgetStatus) {
+	known, ok := d.budgets[eviction.pod.Namespace]
 	if !ok {
 		return "the eviction was refused: " + blocked.Message, nil
 	}
-	list := toBudgetStatuses(budgetsForPod(known.list, t.pod))
+
+	list := toBudgetStatuses(budgetsForPod(known.list, eviction.pod))
 	switch {
 	case known.err != nil:
 		return fmt.Sprintf("the eviction was refused: %s (cannot read PodDisruptionBudgets: %v)", blocked.Message,
@@ -104,23 +106,23 @@ func (d *drainer) explainBlockedEviction(t *podEviction, blocked *BlockedError) 
 	return "the eviction was refused: " + blocked.Message, nil
 }
 
-func (d *drainer) explainTerminatingPod(t *podEviction) (reason string, stuck bool) {
-	grace := d.gracePeriodOf(t)
-	overdue := time.Since(t.since) > grace+extraGrace
+func (d *drainer) explainTerminatingPod(eviction *podEviction) (reason string, stuck bool) {
+	grace := d.gracePeriodOf(eviction)
+	overdue := time.Since(eviction.since) > grace+extraGrace
 	switch {
-	case !t.terminating && t.lastErr != nil:
-		return "the eviction got no response, and the pod is not terminating yet: " + t.lastErr.Error(), overdue
+	case !eviction.terminating && eviction.lastErr != nil:
+		return "the eviction got no response, and the pod is not terminating yet: " + eviction.lastErr.Error(), overdue
 	case !overdue:
 		return fmt.Sprintf("the pod is terminating, within its grace period of %v", grace), false
-	case len(t.pod.Finalizers) > 0:
-		return explainOverduePod(t.pod, grace), true
+	case len(eviction.pod.Finalizers) > 0:
+		return explainOverduePod(eviction.pod, grace), true
 	case d.notReady != "" && d.powerOffErr == nil:
 		return "the machine is off, so the pod will be force-deleted", true
 	case d.notReady != "":
 		return fmt.Sprintf("the node's kubelet cannot confirm that the pod has terminated (%s), and %v", d.notReady,
 			d.powerOffErr), true
 	}
-	return explainOverduePod(t.pod, grace), true
+	return explainOverduePod(eviction.pod, grace), true
 }
 
 // explainOverduePod returns what to check for a pod that is still terminating after its grace
@@ -135,11 +137,11 @@ func explainOverduePod(pod Pod, grace time.Duration) string {
 }
 
 // gracePeriodOf returns the pod's grace period.
-func (d *drainer) gracePeriodOf(t *podEviction) time.Duration {
-	if g := d.policy.gracePeriodOverride(); g != nil && t.requested {
+func (d *drainer) gracePeriodOf(eviction *podEviction) time.Duration {
+	if g := d.policy.gracePeriodOverride(); g != nil && eviction.requested {
 		return *g
 	}
-	return t.pod.GracePeriod
+	return eviction.pod.GracePeriod
 }
 
 // recheckBlockersAndReport polls the state that is not watched and reports progress. It runs once
@@ -161,19 +163,18 @@ type budgetList struct {
 }
 
 func (d *drainer) readBudgets(ctx context.Context, namespace string) ([]PodDisruptionBudget, error) {
-	return callWithTimeout(
-		ctx,
-		func(ctx context.Context) ([]PodDisruptionBudget, error) { return d.api.Budgets(ctx, namespace) },
-	)
+	return callWithTimeout(ctx, func(ctx context.Context) ([]PodDisruptionBudget, error) {
+		return d.api.Budgets(ctx, namespace)
+	})
 }
 
 // retryEvictionsBudgetsAllow reads the budgets of namespaces with blocked pods and schedules as
 // many evictions as the budgets allow now.
 func (d *drainer) retryEvictionsBudgetsAllow(ctx context.Context) {
 	blocked := map[string][]*podEviction{}
-	for _, t := range d.order {
-		if t.state == stateWaiting && errors.As(t.lastErr, new(*BlockedError)) {
-			blocked[t.pod.Namespace] = append(blocked[t.pod.Namespace], t)
+	for _, eviction := range d.order {
+		if eviction.state == stateWaiting && errors.As(eviction.lastErr, new(*BlockedError)) {
+			blocked[eviction.pod.Namespace] = append(blocked[eviction.pod.Namespace], eviction)
 		}
 	}
 
@@ -200,18 +201,18 @@ func clearBackoffWithinBudget(budgets []PodDisruptionBudget, blocked []*podEvict
 		allowed[b.Name] = b.Allowed
 	}
 
-	for _, t := range blocked {
-		covering := budgetsForPod(budgets, t.pod)
+	for _, eviction := range blocked {
+		covering := budgetsForPod(budgets, eviction.pod)
 		switch {
 		case len(covering) > 1:
 			continue
-		case len(covering) == 1 && covering[0].evictionCountsAgainstBudget(t.pod):
+		case len(covering) == 1 && covering[0].evictionCountsAgainstBudget(eviction.pod):
 			if allowed[covering[0].Name] < 1 {
 				continue
 			}
 			allowed[covering[0].Name]--
 		}
-		t.nextAttempt = time.Time{}
+		eviction.nextAttempt = time.Time{}
 	}
 }
 
@@ -220,11 +221,11 @@ func clearBackoffWithinBudget(budgets []PodDisruptionBudget, blocked []*podEvict
 func (d *drainer) scheduleForceDeleteIfOff(ctx context.Context) {
 	var terminating []*podEviction
 	anyOverdue := false
-	for _, t := range d.order {
-		if t.state == stateTerminating && t.terminating && t.method != methodForceDelete &&
-			time.Since(t.since) >= d.poll {
-			terminating = append(terminating, t)
-			anyOverdue = anyOverdue || time.Since(t.since) > d.gracePeriodOf(t)+extraGrace
+	for _, eviction := range d.order {
+		isTerminating := eviction.state == stateTerminating && eviction.terminating
+		if isTerminating && eviction.method != methodForceDelete && time.Since(eviction.since) >= d.poll {
+			terminating = append(terminating, eviction)
+			anyOverdue = anyOverdue || time.Since(eviction.since) > d.gracePeriodOf(eviction)+extraGrace
 		}
 	}
 	if len(terminating) == 0 {
@@ -253,15 +254,18 @@ func (d *drainer) scheduleForceDeleteIfOff(ctx context.Context) {
 		return
 	}
 	d.verifiedAt = time.Now()
-	for _, t := range terminating {
-		t.state, t.method, t.nextAttempt, t.lastErr = stateWaiting, methodForceDelete, time.Time{}, nil
+	for _, eviction := range terminating {
+		eviction.state = stateWaiting
+		eviction.method = methodForceDelete
+		eviction.nextAttempt = time.Time{}
+		eviction.lastErr = nil
 	}
 }
 
 // skipStrandedPods stops waiting for stranded pods.
 func (d *drainer) skipStrandedPods(ctx context.Context) {
-	overdue := slices.DeleteFunc(slices.Clone(d.order), func(t *podEviction) bool {
-		return t.state != stateTerminating || !d.shouldSkipStrandedPod(t.pod, Node{})
+	overdue := slices.DeleteFunc(slices.Clone(d.order), func(eviction *podEviction) bool {
+		return eviction.state != stateTerminating || !d.shouldSkipStrandedPod(eviction.pod, Node{})
 	})
 	if len(overdue) == 0 {
 		return
@@ -271,10 +275,10 @@ func (d *drainer) skipStrandedPods(ctx context.Context) {
 	if err != nil {
 		return
 	}
-	for _, t := range overdue {
-		if d.shouldSkipStrandedPod(t.pod, n) {
-			d.untrackPod(t.pod.UID)
-			d.skipped[t.pod.UID] = true
+	for _, eviction := range overdue {
+		if d.shouldSkipStrandedPod(eviction.pod, n) {
+			d.untrackPod(eviction.pod.UID)
+			d.skipped[eviction.pod.UID] = true
 			d.total--
 		}
 	}

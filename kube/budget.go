@@ -106,8 +106,10 @@ func (b BudgetStatus) describeWithAdvice() string {
 // budgetIndex finds a pod's budgets quickly, because a namespace can have thousands.
 type budgetIndex struct {
 	all     []PodDisruptionBudget
-	byLabel map[[2]string][]int // keyed by one label that the selector requires; the zero key if none
+	byLabel map[labelPair][]int // keyed by one label that the selector requires; the zero key if none
 }
+
+type labelPair struct{ key, value string }
 
 // readBudgetIndex indexes the budgets of a namespace. In a job preview, all nodes share one read.
 func readBudgetIndex(ctx context.Context, api Pods, namespace string, o options) (budgetIndex, error) {
@@ -115,7 +117,8 @@ func readBudgetIndex(ctx context.Context, api Pods, namespace string, o options)
 		all, err := retryRead(ctx, o, func(ctx context.Context) ([]PodDisruptionBudget, error) {
 			return api.Budgets(ctx, namespace)
 		})
-		index := budgetIndex{all, map[[2]string][]int{}}
+
+		index := budgetIndex{all, map[labelPair][]int{}}
 		for i, b := range all {
 			label := index.findRarestLabel(b.Selector)
 			index.byLabel[label] = append(index.byLabel[label], i)
@@ -124,12 +127,13 @@ func readBudgetIndex(ctx context.Context, api Pods, namespace string, o options)
 	})
 }
 
-func (idx budgetIndex) findRarestLabel(s *Selector) (rarest [2]string) {
+func (idx budgetIndex) findRarestLabel(s *Selector) (rarest labelPair) {
 	if s == nil {
 		return rarest
 	}
 	for key, value := range s.MatchLabels {
-		if label := [2]string{key, value}; rarest[0] == "" || len(idx.byLabel[label]) < len(idx.byLabel[rarest]) {
+		label := labelPair{key, value}
+		if rarest.key == "" || len(idx.byLabel[label]) < len(idx.byLabel[rarest]) {
 			rarest = label
 		}
 	}
@@ -138,11 +142,12 @@ func (idx budgetIndex) findRarestLabel(s *Selector) (rarest [2]string) {
 
 // listCandidates returns the budgets that may cover the pod, in the server's order.
 func (idx budgetIndex) listCandidates(pod Pod) (budgets []PodDisruptionBudget) {
-	found := slices.Clone(idx.byLabel[[2]string{}])
+	found := slices.Clone(idx.byLabel[labelPair{}])
 	for key, value := range pod.Labels {
-		found = append(found, idx.byLabel[[2]string{key, value}]...)
+		found = append(found, idx.byLabel[labelPair{key, value}]...)
 	}
 	slices.Sort(found)
+
 	for _, i := range found {
 		budgets = append(budgets, idx.all[i])
 	}

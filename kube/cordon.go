@@ -2,7 +2,6 @@ package kube
 
 import (
 	"context"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -36,6 +35,7 @@ func Cordon(ctx context.Context, api API, node string, opts ...Option) error {
 	o := newOptions(ctx, opts, shortTimeout)
 	ctx, cancel := context.WithTimeout(ctx, o.timeout)
 	defer cancel()
+
 	_, _, err := cordonNode(ctx, api, node, o)
 	return lifecycle.Wrap(err, node)
 }
@@ -57,7 +57,7 @@ func cordonNode(ctx context.Context, api Nodes, node string, o options) (updated
 		patch := &NodePatch{Annotations: map[string]*string{cordonAnnotation: &text}}
 		// A takeover changes only the annotation, because cordoning again would move CordonedAt.
 		if !n.Unschedulable {
-			patch.Unschedulable = ptrTo(true)
+			patch.Unschedulable = new(true)
 			cordoned = true
 		}
 		return patch, nil
@@ -75,12 +75,13 @@ func Uncordon(ctx context.Context, api API, node string, opts ...Option) error {
 	o := newOptions(ctx, opts, shortTimeout)
 	ctx, cancel := context.WithTimeout(ctx, o.timeout)
 	defer cancel()
+
 	return lifecycle.Wrap(uncordonNode(ctx, api, node, o), node)
 }
 
 func uncordonNode(ctx context.Context, api Nodes, node string, o options) error {
 	_, err := patchNodeWithRetry(ctx, api, node, o, func(n Node) (*NodePatch, error) {
-		undo := &NodePatch{Unschedulable: ptrTo(false), Annotations: map[string]*string{cordonAnnotation: nil}}
+		undo := &NodePatch{Unschedulable: new(false), Annotations: map[string]*string{cordonAnnotation: nil}}
 		m, marked := cordonMarkOf(n)
 		switch {
 		case !marked || m.epoch == foreignEpoch:
@@ -182,37 +183,4 @@ func (o options) isCordonedByNewerEpoch(m cordonMark) bool {
 func (o options) newerEpochConflictError(m cordonMark) error {
 	return lifecycle.Conflict.Errorf("a later owner of %s has cordoned the node (epoch %d, ours is %d); nothing "+
 		"was changed: leave the node to that owner", m.owner, m.epoch, o.epoch)
-}
-
-// RemoveTaint removes the node's taints with that key, if there are any. Options: [WithTimeout],
-// [WithPollInterval].
-//
-// Errors: NotFound for an unknown node, Timeout if the server was unreachable, and any error from
-// the API.
-func RemoveTaint(ctx context.Context, api Nodes, node, key string, opts ...Option) error {
-	return replaceTaints(ctx, api, node, key, nil, opts)
-}
-
-// AddTaint adds a taint to the node, replacing any existing taints with the same key. Options and
-// errors are the same as for [RemoveTaint].
-func AddTaint(ctx context.Context, api Nodes, node string, taint Taint, opts ...Option) error {
-	return replaceTaints(ctx, api, node, taint.Key, []Taint{taint}, opts)
-}
-
-func replaceTaints(ctx context.Context, api Nodes, node, key string, with []Taint, opts []Option) error {
-	if err := validateArgs(api, node, opts); err != nil {
-		return err
-	}
-	o := newOptions(ctx, opts, shortTimeout)
-	ctx, cancel := context.WithTimeout(ctx, o.timeout)
-	defer cancel()
-	_, err := patchNodeWithRetry(ctx, api, node, o, func(n Node) (*NodePatch, error) {
-		taints := slices.DeleteFunc(slices.Clone(n.Taints), func(t Taint) bool { return t.Key == key })
-		taints = append(taints, with...)
-		if slices.Equal(taints, n.Taints) {
-			return nil, nil
-		}
-		return &NodePatch{Taints: &taints}, nil
-	})
-	return lifecycle.Wrap(err, node)
 }

@@ -185,9 +185,10 @@ func (d *drainer) classifyPodsAndCordon(ctx context.Context) (version string, er
 	var blockers []Blocker
 	for _, p := range list.Pods {
 		d.trackPod(p)
-		if t := d.pods[p.UID]; t != nil && t.state == stateRefused {
-			refused = append(refused, PodPrediction{Pod: p.Ref(), Owner: controllerName(p), Reason: t.lastErr.Error()})
-			b, _ := d.describeBlocker(t)
+		if eviction := d.pods[p.UID]; eviction != nil && eviction.state == stateRefused {
+			reason := eviction.lastErr.Error()
+			refused = append(refused, PodPrediction{Pod: p.Ref(), Owner: controllerName(p), Reason: reason})
+			b, _ := d.describeBlocker(eviction)
 			blockers = append(blockers, b)
 		}
 	}
@@ -324,9 +325,9 @@ func (d *drainer) nextPodToEvict() (*podEviction, chan struct{}) {
 		return nil, nil
 	}
 	now := time.Now()
-	for _, t := range d.order {
-		if t.state == stateWaiting && !t.nextAttempt.After(now) && !d.isHeld(t) {
-			return t, d.slots
+	for _, eviction := range d.order {
+		if eviction.state == stateWaiting && !eviction.nextAttempt.After(now) && !d.isHeld(eviction) {
+			return eviction, d.slots
 		}
 	}
 	return nil, nil
@@ -334,7 +335,7 @@ func (d *drainer) nextPodToEvict() (*podEviction, chan struct{}) {
 
 // hasPendingWork reports whether any pods or calls in flight remain.
 func (d *drainer) hasPendingWork() bool {
-	return d.inFlight > 0 || slices.ContainsFunc(d.order, func(t *podEviction) bool {
-		return t.state != stateMaybeGone
+	return d.inFlight > 0 || slices.ContainsFunc(d.order, func(eviction *podEviction) bool {
+		return eviction.state != stateMaybeGone
 	})
 }

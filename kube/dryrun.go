@@ -23,6 +23,7 @@ func CheckMayReplaceNode(ctx context.Context, api API, snapshot NodeSnapshot, op
 	o := newOptions(ctx, opts, shortTimeout)
 	ctx, cancel := context.WithTimeout(ctx, o.timeout)
 	defer cancel()
+
 	err := retryChange(ctx, o, func() error { return dryRunReplacement(ctx, api, snapshot, o) })
 	return lifecycle.Wrap(err, snapshot.Node)
 }
@@ -91,6 +92,7 @@ func sendDryRun(ctx context.Context, action string, send func(context.Context) e
 	if err == nil || errors.Is(err, errors.ErrUnsupported) {
 		return nil
 	}
+
 	switch lifecycle.KindOf(err) {
 	case lifecycle.Conflict, lifecycle.NotFound:
 		// These errors come from the storage layer, so the request has already passed admission.

@@ -46,9 +46,9 @@ const (
 
 // evictionResult is the result of one eviction or deletion call.
 type evictionResult struct {
-	t      *podEviction
-	method removalMethod
-	err    error
+	eviction *podEviction
+	method   removalMethod
+	err      error
 
 	panicked error // set if the call panicked, which fails the drain
 }
@@ -67,8 +67,8 @@ func (d *drainer) trackPod(p Pod) {
 	if p.Node != d.node || d.skipped[p.UID] {
 		return
 	}
-	if t := d.pods[p.UID]; t != nil {
-		t.applyPodChange(p)
+	if eviction := d.pods[p.UID]; eviction != nil {
+		eviction.applyPodChange(p)
 		if awaitsOnlyFinalizers(p) {
 			d.untrackPod(p.UID)
 		}
@@ -84,13 +84,13 @@ func (d *drainer) trackPod(p Pod) {
 		return
 	}
 
-	t := &podEviction{pod: p, since: time.Now()}
+	eviction := &podEviction{pod: p, since: time.Now()}
 	if behavior == BehaviorRefuse {
-		t.state, t.lastErr = stateRefused, errors.New(reason)
+		eviction.state, eviction.lastErr = stateRefused, errors.New(reason)
 	}
-	t.applyPodChange(p)
-	d.pods[p.UID] = t
-	d.order = append(d.order, t)
+	eviction.applyPodChange(p)
+	d.pods[p.UID] = eviction
+	d.order = append(d.order, eviction)
 	d.total++
 	if leavesHostPathsBehind(p) {
 		d.unrecorded = append(d.unrecorded, p)
@@ -125,20 +125,25 @@ func (e *podEviction) applyPodChange(p Pod) {
 
 // untrackPod removes a pod from the drain.
 func (d *drainer) untrackPod(uid string) {
-	if t := d.pods[uid]; t != nil {
+	if eviction := d.pods[uid]; eviction != nil {
 		delete(d.pods, uid)
-		delete(d.holds, t)
-		d.order = slices.DeleteFunc(d.order, func(x *podEviction) bool { return x == t })
+		delete(d.holds, eviction)
+		d.order = slices.DeleteFunc(d.order, func(x *podEviction) bool { return x == eviction })
 	}
 }
 
 // startEviction evicts or deletes a pod, in a goroutine that holds a slot.
-func (d *drainer) startEviction(ctx context.Context, t *podEviction) {
-	ref, grace, method, verified := t.pod.Ref(), d.policy.gracePeriodOverride(), t.method, d.verifiedAt
-	t.state, t.tries = stateInFlight, t.tries+1
+func (d *drainer) startEviction(ctx context.Context, eviction *podEviction) {
+	ref := eviction.pod.Ref()
+	grace := d.policy.gracePeriodOverride()
+	method := eviction.method
+	verified := d.verifiedAt
+
+	eviction.state = stateInFlight
+	eviction.tries++
 	d.inFlight++
 
-	r := evictionResult{t: t, method: method}
+	r := evictionResult{eviction: eviction, method: method}
 	guard.Go(ctx, "the Kubernetes API", func() error {
 		_, r.err = callWithTimeout(ctx, func(ctx context.Context) (struct{}, error) {
 			switch method {
@@ -175,39 +180,41 @@ func (d *drainer) handleEvictionResult(ctx context.Context, r evictionResult) er
 	if r.panicked != nil {
 		return r.panicked
 	}
-	if t := r.t; d.pods[t.pod.UID] == t && ctx.Err() == nil {
-		return d.applyEvictionResult(t, r)
+	if eviction := r.eviction; d.pods[eviction.pod.UID] == eviction && ctx.Err() == nil {
+		return d.applyEvictionResult(eviction, r)
 	}
 	return nil
 }
 
-func (d *drainer) applyEvictionResult(t *podEviction, r evictionResult) error {
+func (d *drainer) applyEvictionResult(eviction *podEviction, r evictionResult) error {
 	blocked := (*BlockedError)(nil)
-	switch k := lifecycle.KindOf(r.err); {
+	switch kind := lifecycle.KindOf(r.err); {
 	case r.err == nil:
-		t.markAccepted()
+		eviction.markAccepted()
 	case errors.Is(r.err, errStalePowerCheck):
-		t.state, t.method = stateTerminating, methodEvict
-	case k == lifecycle.Unknown: // the next pod list shows whether it took effect
-		t.markAccepted()
-		t.method, t.lastErr = methodEvict, r.err
+		eviction.state, eviction.method = stateTerminating, methodEvict
+	case kind == lifecycle.Unknown: // the next pod list shows whether it took effect
+		eviction.markAccepted()
+		eviction.method, eviction.lastErr = methodEvict, r.err
 		d.scheduleRelist()
-	case k == lifecycle.Conflict && t.falseGoneCount >= maxFalseGone:
+	case kind == lifecycle.Conflict && eviction.falseGoneCount >= maxFalseGone:
 		return r.err
-	case k == lifecycle.NotFound || k == lifecycle.Conflict:
-		t.state, t.lastErr = stateMaybeGone, r.err
+	case kind == lifecycle.NotFound || kind == lifecycle.Conflict:
+		eviction.state, eviction.lastErr = stateMaybeGone, r.err
 	case errors.As(r.err, &blocked):
-		d.handleBlockedEviction(t, blocked)
+		d.handleBlockedEviction(eviction, blocked)
 	case isAuthOrInvalidError(r.err):
 		return r.err
 	default:
-		t.scheduleRetry(r.err, d.retryDelay(t.tries))
+		eviction.scheduleRetry(r.err, d.retryDelay(eviction.tries))
 	}
 	return nil
 }
 
 func (e *podEviction) markAccepted() {
-	e.state, e.lastErr, e.requested = stateTerminating, nil, true
+	e.state = stateTerminating
+	e.lastErr = nil
+	e.requested = true
 	if !e.terminating {
 		e.since = time.Now()
 	}
@@ -216,19 +223,23 @@ func (e *podEviction) markAccepted() {
 // scheduleRetry schedules the next attempt.
 func (e *podEviction) scheduleRetry(err error, after time.Duration) {
 	if e.terminating { // no eviction is needed, and a forced deletion needs a new power check
-		e.state, e.method, e.lastErr = stateTerminating, methodEvict, err
+		e.state = stateTerminating
+		e.method = methodEvict
+		e.lastErr = err
 		return
 	}
 	if e.lastErr == nil {
 		e.since = time.Now()
 	}
-	e.state, e.lastErr, e.nextAttempt = stateWaiting, err, time.Now().Add(after)
+	e.state = stateWaiting
+	e.lastErr = err
+	e.nextAttempt = time.Now().Add(after)
 }
 
-func (d *drainer) handleBlockedEviction(t *podEviction, err *BlockedError) {
-	after := max(d.retryDelay(t.tries), time.Duration(err.RetryAfter))
-	if d.policy.ruleForNamespace(t.pod.Namespace).Action == Delete {
-		t.method, after = methodDelete, 0
+func (d *drainer) handleBlockedEviction(eviction *podEviction, err *BlockedError) {
+	after := max(d.retryDelay(eviction.tries), time.Duration(err.RetryAfter))
+	if d.policy.ruleForNamespace(eviction.pod.Namespace).Action == Delete {
+		eviction.method, after = methodDelete, 0
 	}
-	t.scheduleRetry(err, after)
+	eviction.scheduleRetry(err, after)
 }

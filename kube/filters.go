@@ -136,14 +136,14 @@ func (e *UnevictableError) Error() string { return e.Reason }
 func refusedPodsError(pods []PodPrediction) error {
 	var refs []PodRef
 	var text []string
-	for _, f := range pods {
-		refs = append(refs, f.Pod)
-		text = append(text, fmt.Sprintf("%s: %s", formatPodAndOwner(f.Pod, f.Owner), f.Reason))
+	for _, pod := range pods {
+		refs = append(refs, pod.Pod)
+		text = append(text, fmt.Sprintf("%s: %s", formatPodAndOwner(pod.Pod, pod.Owner), pod.Reason))
 	}
 
 	err := lifecycle.Precondition.Errorf("not drained (nothing was changed): %d of its pods cannot be evicted: %w",
 		len(pods), &UnevictableError{Pods: refs, Reason: strings.Join(text, "; ")})
-	if slices.ContainsFunc(pods, func(f PodPrediction) bool { return f.Owner == "" && !f.MustFinish }) {
+	if slices.ContainsFunc(pods, func(pod PodPrediction) bool { return pod.Owner == "" && !pod.MustFinish }) {
 		return lifecycle.WrapOption(err, "Rule.Unmanaged")
 	}
 	return err

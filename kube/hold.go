@@ -45,9 +45,9 @@ func (d *drainer) startHolds(ctx context.Context) error {
 	if ready, _ := d.cordonedNode.Ready(); !d.holdWhileBlocked || !ready {
 		return nil
 	}
-	for _, t := range d.order {
-		if !hasCustomOwner(t.pod) && d.policy.ruleForNamespace(t.pod.Namespace).Action != Delete {
-			d.holds[t] = &hold{}
+	for _, eviction := range d.order {
+		if !hasCustomOwner(eviction.pod) && d.policy.ruleForNamespace(eviction.pod.Namespace).Action != Delete {
+			d.holds[eviction] = &hold{}
 		}
 	}
 	return d.updateHolds(ctx)
@@ -58,13 +58,14 @@ func (d *drainer) startHolds(ctx context.Context) error {
 // moment.
 func (d *drainer) updateHolds(ctx context.Context) error {
 	read := map[string]budgetList{}
-	for _, t := range d.order {
-		h, ns := d.holds[t], t.pod.Namespace
-		if h == nil || t.terminating {
-			delete(d.holds, t)
+	for _, eviction := range d.order {
+		h := d.holds[eviction]
+		if h == nil || eviction.terminating {
+			delete(d.holds, eviction)
 			continue
 		}
 
+		ns := eviction.pod.Namespace
 		budgets, ok := read[ns]
 		if !ok {
 			budgets.list, budgets.err = d.readBudgets(ctx, ns)
@@ -79,9 +80,9 @@ func (d *drainer) updateHolds(ctx context.Context) error {
 			return keepOnlyPermanentError(ctx, h.readErr)
 		}
 
-		covering := budgetsForPod(budgets.list, t.pod)
-		if h.isReleasedBy(covering, t.pod) {
-			delete(d.holds, t)
+		covering := budgetsForPod(budgets.list, eviction.pod)
+		if h.isReleasedBy(covering, eviction.pod) {
+			delete(d.holds, eviction)
 			continue
 		}
 		h.budgets = covering
@@ -110,8 +111,8 @@ func (h *hold) isReleasedBy(covering []PodDisruptionBudget, pod Pod) bool {
 
 // isHeld reports whether the pod's eviction must wait. Evictions that might release a hold are
 // allowed through.
-func (d *drainer) isHeld(t *podEviction) bool {
-	ready, _ := t.pod.Ready()
+func (d *drainer) isHeld(eviction *podEviction) bool {
+	ready, _ := eviction.pod.Ready()
 	mayEndHold := false
 	for holder, h := range d.holds {
 		if h.budgets == nil || !h.permanentSince.IsZero() {
@@ -121,8 +122,8 @@ func (d *drainer) isHeld(t *podEviction) bool {
 		if b.toStatus().NeverAllows {
 			// The eviction will be rejected, but a webhook such as Strimzi's Drain Cleaner sees the
 			// attempt and notifies its Kubernetes operator.
-			mayEndHold = mayEndHold || holder == t
-		} else if !ready && b.Namespace == t.pod.Namespace && b.Selector.Matches(t.pod.Labels) {
+			mayEndHold = mayEndHold || holder == eviction
+		} else if !ready && b.Namespace == eviction.pod.Namespace && b.Selector.Matches(eviction.pod.Labels) {
 			mayEndHold = true // the replacement may become ready on another node
 		}
 	}
@@ -148,12 +149,12 @@ func (d *drainer) checkNotBlocked(limit time.Duration) error {
 		return nil
 	}
 	var blockers []Blocker
-	for _, t := range d.order {
-		h := d.holds[t]
+	for _, eviction := range d.order {
+		h := d.holds[eviction]
 		blockedByBudget := h != nil && !h.permanentSince.IsZero() && time.Since(h.permanentSince) >= limit
-		refusedByPolicy := t.state == stateRefused && time.Since(t.since) >= limit
+		refusedByPolicy := eviction.state == stateRefused && time.Since(eviction.since) >= limit
 		if blockedByBudget || refusedByPolicy {
-			b, _ := d.describeBlocker(t)
+			b, _ := d.describeBlocker(eviction)
 			blockers = append(blockers, b)
 		}
 	}

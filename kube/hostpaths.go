@@ -71,5 +71,5 @@ func newHostPathsPatch(n Node, pods []Pod) *NodePatch {
 	for _, path := range sortedKeys(recorded) {
 		lines = append(lines, recorded[path]+" "+path)
 	}
-	return &NodePatch{Annotations: map[string]*string{hostPathsAnnotation: ptrTo(strings.Join(lines, "\n"))}}
+	return &NodePatch{Annotations: map[string]*string{hostPathsAnnotation: new(strings.Join(lines, "\n"))}}
 }

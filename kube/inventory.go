@@ -64,7 +64,9 @@ func (i Inventory) convertNode(n Node) lifecycle.Node {
 		role = lifecycle.Master
 	}
 	node := i.Overrides[n.Name]
-	node.Name, node.Role, node.Transient = n.Name, cmp.Or(node.Role, role), true
+	node.Name = n.Name
+	node.Role = cmp.Or(node.Role, role)
+	node.Transient = true
 	if node.Addr == "" && isValidAddress(n.Address) {
 		node.Addr = n.Address
 	}

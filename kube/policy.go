@@ -111,11 +111,13 @@ func (p Policy) Check() error {
 			*p.GracePeriod,
 		)
 	}
+
 	for _, text := range p.MustFinish {
 		if _, err := ParseSelector(text); err != nil {
 			return err
 		}
 	}
+
 	if err := p.Default.validate("the default rule"); err != nil {
 		return lifecycle.Wrap(err, "")
 	}

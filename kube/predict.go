@@ -41,22 +41,22 @@ type PodPrediction struct {
 
 // BlockedPods returns the pods that would have to wait for their PodDisruptionBudgets.
 func (p *Prediction) BlockedPods() []PodPrediction {
-	return p.filterPods(func(f PodPrediction) bool { return f.Blocked })
+	return p.filterPods(func(pod PodPrediction) bool { return pod.Blocked })
 }
 
 // RefusedPods returns the pods that would prevent a drain.
 func (p *Prediction) RefusedPods() []PodPrediction {
-	return p.filterPods(func(f PodPrediction) bool { return f.Action == BehaviorRefuse })
+	return p.filterPods(func(pod PodPrediction) bool { return pod.Action == BehaviorRefuse })
 }
 
 // IsNodeDrained reports whether no pod is left for a drain to evict or to wait for.
 func (p *Prediction) IsNodeDrained() bool {
-	return len(p.filterPods(func(f PodPrediction) bool { return f.Action != BehaviorSkip })) == 0
+	return len(p.filterPods(func(pod PodPrediction) bool { return pod.Action != BehaviorSkip })) == 0
 }
 
 // RemainingPods returns the pods that a drain would still have to remove from the node.
 func (p *Prediction) RemainingPods() []PodPrediction {
-	return p.filterPods(func(f PodPrediction) bool { return f.Action != BehaviorSkip && !f.WouldReturn })
+	return p.filterPods(func(pod PodPrediction) bool { return pod.Action != BehaviorSkip && !pod.WouldReturn })
 }
 
 func (p *Prediction) filterPods(f func(PodPrediction) bool) []PodPrediction {
@@ -88,6 +88,7 @@ func PredictDrain(ctx context.Context, api API, node string, opts ...Option) (*P
 	if err := o.policy.Check(); err != nil {
 		return nil, lifecycle.Wrap(err, node)
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, o.timeout)
 	defer cancel()
 	p, err := predictDrain(ctx, api, node, o)
@@ -117,25 +118,33 @@ func predictDrain(ctx context.Context, api API, node string, o options) (*Predic
 	}
 	o.policy = o.policy.forNode(n)
 	for _, pod := range pods {
-		f := PodPrediction{Pod: pod.Ref(), Owner: controllerName(pod), MustFinish: o.policy.mustFinishReason(pod) != ""}
-		f.Action, f.Reason = o.policy.classifyPod(pod)
-		if f.Action == BehaviorWait && o.shouldSkipStrandedPod(pod, n) {
-			f.Action, f.Reason = BehaviorSkip, "its grace period is over, and its kubelet has stopped reporting"
-		}
-		f.Stuck = !pod.Deleting.IsZero() && time.Since(pod.Deleting) > pod.GracePeriod+extraGrace
-		if f.Stuck && f.Action == BehaviorWait {
-			f.Reason = explainOverduePod(pod, pod.GracePeriod)
-		}
-		f.WouldReturn = f.Action != BehaviorSkip && !f.MustFinish && wouldReturnAfterEviction(pod, n)
-		if f.WouldReturn && f.Reason == "" {
-			f.Reason = "the pod ignores the cordon and would be recreated on the node"
-		}
-		if f.Action != BehaviorSkip && !pod.IsFinished() {
-			f.LocalData = pod.EmptyDirs
-		}
-		p.Pods = append(p.Pods, f)
+		p.Pods = append(p.Pods, predictPod(pod, n, o))
 	}
 	return p, p.markBudgetBlockedPods(ctx, api, pods, o)
+}
+
+// predictPod returns what a drain would do with the pod, without regard to PodDisruptionBudgets.
+func predictPod(pod Pod, n Node, o options) PodPrediction {
+	p := PodPrediction{Pod: pod.Ref(), Owner: controllerName(pod), MustFinish: o.policy.mustFinishReason(pod) != ""}
+	p.Action, p.Reason = o.policy.classifyPod(pod)
+	if p.Action == BehaviorWait && o.shouldSkipStrandedPod(pod, n) {
+		p.Action, p.Reason = BehaviorSkip, "its grace period is over, and its kubelet has stopped reporting"
+	}
+
+	p.Stuck = !pod.Deleting.IsZero() && time.Since(pod.Deleting) > pod.GracePeriod+extraGrace
+	if p.Stuck && p.Action == BehaviorWait {
+		p.Reason = explainOverduePod(pod, pod.GracePeriod)
+	}
+
+	p.WouldReturn = p.Action != BehaviorSkip && !p.MustFinish && wouldReturnAfterEviction(pod, n)
+	if p.WouldReturn && p.Reason == "" {
+		p.Reason = "the pod ignores the cordon and would be recreated on the node"
+	}
+
+	if p.Action != BehaviorSkip && !pod.IsFinished() {
+		p.LocalData = pod.EmptyDirs
+	}
+	return p
 }
 
 // markBudgetBlockedPods marks the pods whose eviction a PodDisruptionBudget would block.
@@ -155,6 +164,7 @@ func (p *Prediction) markBudgetBlockedPods(ctx context.Context, api Pods, pods [
 			}
 			budgets[ns] = index
 		}
+
 		covering[i] = budgetsForPod(budgets[ns].listCandidates(pod), pod)
 		for _, b := range covering[i] {
 			if b.evictionCountsAgainstBudget(pod) {
@@ -179,6 +189,7 @@ func (p *PodPrediction) markIfBudgetBlocked(
 	if p.Action != BehaviorEvict {
 		return
 	}
+
 	switch {
 	case len(covering) > 1:
 		p.Blocked, p.Reason = true, describeOverlappingBudgets(p.Budgets)

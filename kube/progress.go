@@ -50,12 +50,12 @@ func (p Progress) String() string {
 // reportProgress reports the progress if it has changed.
 func (d *drainer) reportProgress(ctx context.Context) {
 	p := Progress{Node: d.node, Total: d.total, Gone: d.total - len(d.order)}
-	for _, t := range d.order {
-		wasAccepted := t.state == stateTerminating && t.requested
-		if t.state == stateInFlight || wasAccepted {
+	for _, eviction := range d.order {
+		wasAccepted := eviction.state == stateTerminating && eviction.requested
+		if eviction.state == stateInFlight || wasAccepted {
 			p.Evicting++
 		}
-		if b, stuck := d.describeBlocker(t); stuck {
+		if b, stuck := d.describeBlocker(eviction); stuck {
 			p.Blockers = append(p.Blockers, b)
 		}
 	}

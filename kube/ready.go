@@ -17,6 +17,7 @@ func WaitReady(ctx context.Context, api Nodes, node string, opts ...Option) erro
 	if err := validateArgs(api, node, opts); err != nil {
 		return err
 	}
+
 	o := newOptions(ctx, opts, defaultTimeout)
 	err := lifecycle.Wait(ctx, node+" to be ready", o.poll, o.timeout, func(ctx context.Context) (bool, string, error) {
 		n, found, err := lookupNode(ctx, api, node)

@@ -51,6 +51,7 @@ func AwaitAndRestoreNode(ctx context.Context, api API, snapshot NodeSnapshot, op
 	if err := validateArgs(api, snapshot.Node, opts); err != nil {
 		return err
 	}
+
 	o := newOptions(ctx, opts, defaultTimeout)
 	what := snapshot.Node + " to rejoin"
 	err := lifecycle.Wait(ctx, what, o.poll, o.timeout, func(ctx context.Context) (bool, string, error) {
@@ -69,6 +70,7 @@ func AwaitAndRestoreNode(ctx context.Context, api API, snapshot NodeSnapshot, op
 		if err != nil {
 			return false, "", err
 		}
+
 		ok, reason := n.Ready()
 		if _, missing := snapshot.buildRestorePatch(n); len(missing) > 0 { // the node has just become ready
 			return false, "the new Node is still missing: " + strings.Join(missing, ", "), nil
@@ -85,6 +87,7 @@ func RestoreNode(ctx context.Context, api API, snapshot NodeSnapshot, opts ...Op
 	if err := validateArgs(api, snapshot.Node, opts); err != nil {
 		return err
 	}
+
 	_, reason, err := findRejoinedNode(ctx, api, snapshot)
 	if err != nil {
 		return lifecycle.Wrap(err, snapshot.Node)
@@ -142,7 +145,7 @@ func (s NodeSnapshot) buildRestorePatch(n Node) (*NodePatch, []string) {
 			if *patch == nil {
 				*patch = map[string]*string{}
 			}
-			(*patch)[key] = ptrTo(had[key])
+			(*patch)[key] = new(had[key])
 			names = append(names, kind+" "+key)
 		}
 	}
@@ -152,20 +155,20 @@ func (s NodeSnapshot) buildRestorePatch(n Node) (*NodePatch, []string) {
 		addMissing("annotation", s.restorableAnnotations(), n.Annotations, &p.Annotations)
 	}
 	if taints := s.missingTaints(n); len(taints) > 0 {
-		p.Taints = ptrTo(slices.Concat(n.Taints, taints))
+		p.Taints = new(slices.Concat(n.Taints, taints))
 		for _, t := range taints {
 			names = append(names, fmt.Sprintf("taint %s:%s", t.Key, t.Effect))
 		}
 	}
 
 	if s.Cordoned && !n.Unschedulable {
-		p.Unschedulable = ptrTo(true)
+		p.Unschedulable = new(true)
 		names = append(names, "cordon")
 		if s.CordonedBy != "" {
 			if p.Annotations == nil {
 				p.Annotations = map[string]*string{}
 			}
-			p.Annotations[cordonAnnotation] = ptrTo(s.CordonedBy)
+			p.Annotations[cordonAnnotation] = new(s.CordonedBy)
 		}
 	}
 	return p, names

@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/internal/clock"
 )
 
 // RemoveNode deletes the Node object from which the snapshot was taken. If that Node is already
@@ -57,38 +56,6 @@ func RemoveNode(ctx context.Context, api API, snapshot NodeSnapshot, opts ...Opt
 		return err
 	})
 	return lifecycle.Wrap(err, snapshot.Node)
-}
-
-// writeWithTimeout is callWithTimeout for a request without a result.
-func writeWithTimeout(ctx context.Context, write func(context.Context) error) error {
-	ctx, cancel := context.WithTimeout(ctx, callTimeout)
-	defer cancel()
-	return write(ctx)
-}
-
-// retryChange retries change after a Conflict, a lost response or a temporary failure. change must
-// read before it writes, so that it does not repeat a request that has already taken effect.
-func retryChange(ctx context.Context, o options, change func() error) error {
-	defer lifecycle.NotifyWaitEnded(ctx, waitForServer)
-	const maxConflicts = 10
-	var last error
-	for tries := 1; ; tries++ {
-		err := change()
-		switch k := lifecycle.KindOf(err); {
-		case err == nil:
-			return nil
-		case k == lifecycle.Conflict && tries < maxConflicts:
-			// A different object now has this name, which the next read will detect.
-		case ctx.Err() == nil && k != lifecycle.Unknown && !k.Temporary():
-			return err
-		}
-
-		last = lastErrorBeforeCancel(ctx, last, err)
-		lifecycle.NotifyWaiting(ctx, waitForServer, last.Error())
-		if clock.Sleep(ctx, o.retryDelay(tries)) != nil {
-			return contextEndedError(ctx, last)
-		}
-	}
 }
 
 // listRemovablePods returns the pods of a node, if they pass checkNoStatefulSetPods.

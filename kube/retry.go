@@ -102,13 +102,13 @@ func patchNodeWithRetry(
 
 		p.Version = n.Version
 		n, err = callWithTimeout(ctx, func(ctx context.Context) (Node, error) { return api.PatchNode(ctx, node, *p) })
-		switch k := lifecycle.KindOf(err); {
+		switch kind := lifecycle.KindOf(err); {
 		case err == nil:
 			return n, nil
-		case k == lifecycle.Conflict && conflicts < maxConflicts:
+		case kind == lifecycle.Conflict && conflicts < maxConflicts:
 			conflicts++
 			continue
-		case ctx.Err() == nil && k != lifecycle.Unknown && !k.Temporary():
+		case ctx.Err() == nil && kind != lifecycle.Unknown && !kind.Temporary():
 			return n, err
 		}
 
@@ -144,4 +144,34 @@ func readObjects[T any](ctx context.Context, api Objects, q ObjectQuery) ([]deco
 
 func sortedKeys[V any](m map[string]V) []string { return slices.Sorted(maps.Keys(m)) }
 
-func ptrTo[T any](v T) *T { return &v }
+// writeWithTimeout is callWithTimeout for a request without a result.
+func writeWithTimeout(ctx context.Context, write func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	return write(ctx)
+}
+
+// retryChange retries change after a Conflict, a lost response or a temporary failure. change must
+// read before it writes, so that it does not repeat a request that has already taken effect.
+func retryChange(ctx context.Context, o options, change func() error) error {
+	defer lifecycle.NotifyWaitEnded(ctx, waitForServer)
+	const maxConflicts = 10
+	var last error
+	for tries := 1; ; tries++ {
+		err := change()
+		switch kind := lifecycle.KindOf(err); {
+		case err == nil:
+			return nil
+		case kind == lifecycle.Conflict && tries < maxConflicts:
+			// A different object now has this name, which the next read will detect.
+		case ctx.Err() == nil && kind != lifecycle.Unknown && !kind.Temporary():
+			return err
+		}
+
+		last = lastErrorBeforeCancel(ctx, last, err)
+		lifecycle.NotifyWaiting(ctx, waitForServer, last.Error())
+		if clock.Sleep(ctx, o.retryDelay(tries)) != nil {
+			return contextEndedError(ctx, last)
+		}
+	}
+}

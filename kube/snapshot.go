@@ -38,6 +38,7 @@ func SnapshotNode(ctx context.Context, api Nodes, node string, opts ...Option) (
 	o := newOptions(ctx, opts, shortTimeout)
 	ctx, cancel := context.WithTimeout(ctx, o.timeout)
 	defer cancel()
+
 	n, err := retryRead(ctx, o, func(ctx context.Context) (Node, error) { return api.Node(ctx, node) })
 	if err != nil {
 		return NodeSnapshot{}, lifecycle.Wrap(err, node)

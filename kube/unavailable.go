@@ -1,6 +1,8 @@
 package kube
 
 import (
+	"strings"
+
 	"github.com/ncnkit/lifecycle"
 )
 
@@ -10,22 +12,24 @@ import (
 func CordonedOrUnreadyNodes(nodes []Node) []lifecycle.Disruption {
 	var list []lifecycle.Disruption
 	for _, n := range nodes {
-		if o, ok := cordonedOrUnreadyDisruption(n); ok {
-			list = append(list, o)
+		if disruption, ok := cordonedOrUnreadyDisruption(n); ok {
+			list = append(list, disruption)
 		}
 	}
 	return list
 }
 
-func cordonedOrUnreadyDisruption(n Node) (o lifecycle.Disruption, isDisrupted bool) {
-	o.Host = n.Name
+func cordonedOrUnreadyDisruption(n Node) (disruption lifecycle.Disruption, isDisrupted bool) {
+	var reasons []string
 	if n.Unschedulable {
-		o.By, o.Reason = cordonOwnerName(n), "cordoned"
+		disruption.By = cordonOwnerName(n)
+		reasons = append(reasons, "cordoned")
 	}
-	if ok, reason := n.Ready(); !ok && o.Reason == "" {
-		o.Reason = reason
-	} else if !ok {
-		o.Reason += "; " + reason
+	if ready, reason := n.Ready(); !ready {
+		reasons = append(reasons, reason)
 	}
-	return o, o.Reason != ""
+
+	disruption.Host = n.Name
+	disruption.Reason = strings.Join(reasons, "; ")
+	return disruption, disruption.Reason != ""
 }

@@ -78,11 +78,11 @@ func (d *drainer) handlePodChange(c PodChange) {
 	}
 	isNew := d.pods[c.Pod.UID] == nil
 	d.trackPod(c.Pod)
-	if t := d.pods[c.Pod.UID]; isNew && t != nil {
+	if eviction := d.pods[c.Pod.UID]; isNew && eviction != nil {
 		// Check the cordon before evicting a new pod. If the node was uncordoned, each eviction
 		// would just make room for the next pod.
 		d.scheduleRelist()
-		t.nextAttempt = d.nextListAt
+		eviction.nextAttempt = d.nextListAt
 	}
 }
 
@@ -185,12 +185,12 @@ func (d *drainer) reconcilePodList(pods []Pod) {
 	for _, p := range pods {
 		listed[p.UID] = true
 	}
-	for _, t := range slices.Clone(d.order) {
+	for _, eviction := range slices.Clone(d.order) {
 		switch {
-		case !listed[t.pod.UID]:
-			d.untrackPod(t.pod.UID)
-		case t.state == stateMaybeGone:
-			t.falseGoneCount++
+		case !listed[eviction.pod.UID]:
+			d.untrackPod(eviction.pod.UID)
+		case eviction.state == stateMaybeGone:
+			eviction.falseGoneCount++
 		}
 	}
 
@@ -198,13 +198,13 @@ func (d *drainer) reconcilePodList(pods []Pod) {
 		d.trackPod(p)
 	}
 
-	for _, t := range d.order {
+	for _, eviction := range d.order {
 		switch {
-		case t.state == stateMaybeGone && t.terminating:
-			t.state, t.method = stateTerminating, methodEvict
-		case t.state == stateMaybeGone, t.state == stateTerminating && !t.terminating:
+		case eviction.state == stateMaybeGone && eviction.terminating:
+			eviction.state, eviction.method = stateTerminating, methodEvict
+		case eviction.state == stateMaybeGone, eviction.state == stateTerminating && !eviction.terminating:
 			// The pod was reported as gone, or its eviction was accepted but had no effect.
-			t.state, t.nextAttempt = stateWaiting, time.Now().Add(d.retryDelay(t.tries))
+			eviction.state, eviction.nextAttempt = stateWaiting, time.Now().Add(d.retryDelay(eviction.tries))
 		}
 	}
 }
