@@ -14,11 +14,11 @@ import (
 // concludeNode implements [rollout.Rollout.Conclude]. It derives a node's result from the journal
 // records of its run.
 func (s Session) concludeNode(all rollout.Progress, run journal.Status) rollout.Conclusion {
-	if left := stepResultOf[turn](run, stepDrain).Exclusion; left != nil {
-		if left.Condition != Current {
-			return rollout.Conclusion{Deferred: left.reasonAndRemedy()}
+	if exclusion := stepResultOf[turn](run, stepDrain).Exclusion; exclusion != nil {
+		if exclusion.Condition != Current {
+			return rollout.Conclusion{Deferred: exclusion.reasonAndRemedy()}
 		}
-		return rollout.Conclusion{Skipped: true, Note: left.String()}
+		return rollout.Conclusion{Skipped: true, Note: exclusion.String()}
 	}
 
 	var notes []string
@@ -57,9 +57,9 @@ func (s Session) haltReason(all rollout.Progress, run journal.Status) string {
 }
 
 // hasVerifiedNode reports whether at least one node has been upgraded.
-func hasVerifiedNode(s rollout.Progress) bool {
-	for i := range s.Hosts {
-		if s.Hosts[i].Outcome == lifecycle.OutcomeDone {
+func hasVerifiedNode(progress rollout.Progress) bool {
+	for i := range progress.Hosts {
+		if progress.Hosts[i].Outcome == lifecycle.OutcomeDone {
 			return true
 		}
 	}

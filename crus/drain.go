@@ -34,6 +34,7 @@ func (n *nodeRun) drainAndAwaitTurn(ctx context.Context) error {
 		saveStepResult(ctx, turn{Exclusion: &e})
 		return nil
 	}
+
 	later, err := n.findLaterReboot(ctx)
 	if err != nil {
 		return err
@@ -150,6 +151,7 @@ func (n *nodeRun) tryTakeTurn(ctx context.Context, state Node) (waitsFor string)
 	if n.Order != OrderAsFree {
 		_ = clock.Sleep(ctx, n.linger()) // let the other nodes report, so that the step boots together
 	}
+
 	t := turn{Request: n.requestID, Time: time.Now(), LastBoot: state.Booted, WasAsleep: state.Asleep}
 	if !n.hasOurDrain(ctx, state) {
 		t.Reason = n.reasonOfDrain(ctx, state)

@@ -8,9 +8,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/internal/clock"
 	"github.com/ncnkit/lifecycle/internal/engine"
-	"github.com/ncnkit/lifecycle/internal/guard"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
 )
@@ -164,94 +162,6 @@ func loadStepResult[T any](ctx context.Context, step string) (v T) {
 	return v
 }
 
-// permanentError ends a wait. Any other error is treated as a service outage and retried.
-type permanentError struct{ error }
-
-func isPermanent(err error) bool { return errors.As(err, new(permanentError)) }
-
-func permanentErrorf(kind lifecycle.Kind, format string, args ...any) error {
-	return permanentError{kind.Errorf(format, args...)}
-}
-
-// permanentIfRejected marks err as permanent if it means that a service rejected a change.
-func permanentIfRejected(err error) error {
-	if err == nil {
-		return nil
-	}
-	if kind := lifecycle.KindOf(err); kind.Temporary() || kind == lifecycle.Unknown {
-		return err
-	}
-	return permanentError{err}
-}
-
-// waitCondition returns the reason to keep waiting, or "" to end the wait. waited excludes service
-// outages.
-type waitCondition func(ctx context.Context, waited time.Duration) (waitReason string, err error)
-
-// pollUntil calls cond once per polling interval until it ends the wait. All nodes poll at the same
-// instants, so that their calls can be batched. Errors other than a [permanentError] are not the
-// node's fault, and are retried for up to outageTimeout.
-func (n *nodeRun) pollUntil(ctx context.Context, what string, cond waitCondition) error {
-	defer lifecycle.NotifyWaitEnded(ctx, what)
-	execution, _ := lifecycle.ExecutionFrom(ctx)
-	var waited, outage time.Duration
-	for reported := ""; ; {
-		began := time.Now()
-		if err := interruptIfRequested(ctx); err != nil {
-			return err
-		}
-
-		waitReason, err := cond(ctx, waited)
-		if f, ok := errors.AsType[permanentError](err); ok {
-			return f.error
-		}
-		switch {
-		case err == nil && waitReason == "":
-			return nil
-		case ctx.Err() != nil:
-			return ctx.Err()
-		case guard.Exited(ctx) != nil:
-			return guard.Exited(ctx)
-		case err != nil && outage >= outageTimeout:
-			return lifecycle.Unavailable.Errorf("no response for %v while waiting for %s: %w", outageTimeout, what, err)
-		case err != nil:
-			waitReason = err.Error()
-		}
-		if waitReason != reported {
-			reported = waitReason
-			lifecycle.NotifyWaiting(ctx, what, waitReason)
-		}
-
-		now, interval := time.Now(), n.pollInterval()
-		if execution.Step == stepDrain {
-			interval *= n.scheduler.drainPollFactor()
-		}
-		_ = clock.Sleep(ctx, now.Truncate(interval).Add(interval).Sub(now))
-
-		outage += time.Since(began)
-		if err == nil {
-			waited, outage = waited+time.Since(began), 0
-		}
-	}
-}
-
-// interruptIfRequested returns an error if a request, such as a cancel or a stop, should end the
-// current wait.
-func interruptIfRequested(ctx context.Context) error {
-	switch execution, _ := lifecycle.ExecutionFrom(ctx); execution.Step {
-	case stepCleanUp:
-		return nil
-	case stepReboot:
-		// Although the intent is journaled, the run can still be interrupted until Boot.Start is
-		// first called.
-		if err := lifecycle.BeginEffect(ctx); err != nil {
-			return err
-		}
-		lifecycle.RetractEffect(ctx)
-	}
-	return lifecycle.SafePoint(ctx)
-}
-
 // readWLMState returns the node's current state in the workload manager.
 func (n *nodeRun) readWLMState(ctx context.Context) (Node, error) {
 	state, err := queryNodeInBatch(ctx, n.batcher, "read", n.name, func(nodes []string) ([]Node, error) {
@@ -294,10 +204,12 @@ func (n *nodeRun) setGroupMembership(ctx context.Context, label string, isMember
 	if label == "" {
 		return nil
 	}
+
 	key, change := "remove "+label, n.Groups.Remove
 	if isMember {
 		key, change = "add "+label, n.Groups.Add
 	}
+
 	return n.pollUntil(ctx, "the group "+label, func(ctx context.Context, _ time.Duration) (string, error) {
 		err := n.batcher.batchUpdate(ctx, key, n.name, func(nodes []string) error { return change(ctx, label, nodes) })
 		if errors.Is(err, lifecycle.Conflict) || errors.Is(err, lifecycle.NotFound) {

@@ -15,8 +15,10 @@ func (s Session) preview(ctx context.Context, spec *Spec, _ job.ReportPlan) (Sel
 	if err != nil {
 		return selection, job.Prediction{}, err
 	}
+
 	s.ExpectedNodes = append([]string{}, selection.Nodes...) // nil would allow all nodes
 	schedule := s.scheduleBoots(selection)
+
 	deferred := map[string]error{}
 	for node, reason := range schedule.Deferred {
 		deferred[node] = errors.New(reason)

@@ -46,6 +46,7 @@ func (n *nodeRun) resumeUnlessPreviouslyOut(ctx context.Context) error {
 	recorded := n.recordedReason(ctx)
 	hadFailed := isFailureMark(recorded) // this upgrade is the repair
 	staysOut := recorded != "" && !hadFailed
+
 	return n.reconcileUntilStable(ctx, "the node to accept jobs", n.SettleTime,
 		func(ctx context.Context) (string, error) {
 			state, err := n.readWLMState(ctx)
@@ -94,16 +95,17 @@ func (n *nodeRun) resumeIfBootIsConfirmed(ctx context.Context) error {
 // restoreStateAndGroups cleans up after any outcome. A node that was not touched returns to its
 // earlier state, and a node whose reboot failed stays out of service.
 func (n *nodeRun) restoreStateAndGroups(ctx context.Context) (err error) {
-	if left, ok := n.excludedBySelection(ctx); ok {
-		return n.addToFailedGroupUnlessCurrent(ctx, left)
+	if exclusion, ok := n.excludedBySelection(ctx); ok {
+		return n.addToFailedGroupUnlessCurrent(ctx, exclusion)
 	}
-	if left := loadStepResult[turn](ctx, stepDrain).Exclusion; left != nil {
-		return errors.Join(n.restoreOrMarkFailed(ctx, false), n.addToFailedGroupUnlessCurrent(ctx, *left))
+	if exclusion := loadStepResult[turn](ctx, stepDrain).Exclusion; exclusion != nil {
+		return errors.Join(n.restoreOrMarkFailed(ctx, false), n.addToFailedGroupUnlessCurrent(ctx, *exclusion))
 	}
 
 	isUpgraded := journal.LastRecord(ctx, stepResume).Outcome == lifecycle.OutcomeDone
 	isRequested := journal.LastRecord(ctx, stepReboot).Type != ""
-	isTouched, cause := false, firstFailureKind(ctx)
+	cause := firstFailureKind(ctx)
+	isTouched := false
 	if isRequested {
 		n.scheduler.setNodePhase(n.name, booting)
 	}
@@ -127,8 +129,8 @@ func (n *nodeRun) restoreStateAndGroups(ctx context.Context) (err error) {
 
 // addToFailedGroupUnlessCurrent adds a node that keeps its old image to the failed group, because
 // clients of the CRUS API assume that every node outside that group was upgraded.
-func (n *nodeRun) addToFailedGroupUnlessCurrent(ctx context.Context, left Exception) error {
-	if left.Condition == Current || left.Condition == superseded {
+func (n *nodeRun) addToFailedGroupUnlessCurrent(ctx context.Context, exclusion Exception) error {
+	if exclusion.Condition == Current || exclusion.Condition == superseded {
 		return nil
 	}
 	return n.setGroupMembership(ctx, n.FailedLabel, true)
@@ -163,7 +165,9 @@ func (n *nodeRun) restoreOrMarkFailed(ctx context.Context, isTouched bool) error
 	earlier := loadStepResult[turn](ctx, stepDrain).Reason
 	first := loadStepResult[firstState](ctx, stepRecord)
 	isRequested := journal.LastRecord(ctx, stepReboot).Outcome == lifecycle.OutcomeDone
-	mark, isMarked := n.failureMark(ctx), false
+	mark := n.failureMark(ctx)
+	isMarked := false
+
 	return n.reconcileUntilStable(ctx, "the node's final state", n.SettleTime,
 		func(ctx context.Context) (string, error) {
 			state, err := n.readWLMState(ctx)

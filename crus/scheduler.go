@@ -93,41 +93,42 @@ func newScheduler(s Session, selection Selection) *scheduler {
 }
 
 // admitNodes implements [rollout.Rollout.Admit].
-func (sc *scheduler) admitNodes(ctx context.Context, s rollout.Progress) {
-	waiting := sc.syncWithRollout(s)
+func (sc *scheduler) admitNodes(ctx context.Context, progress rollout.Progress) {
+	waiting := sc.syncWithRollout(progress)
 	if sc.Order != OrderAsFree {
-		sc.admitStep(s)
+		sc.admitStep(progress)
 		return
 	}
 
-	for i, h := range s.Hosts {
-		s.Hosts[i].NotYet = h.Held && !sc.isExcluded(i, h)
+	for i, h := range progress.Hosts {
+		progress.Hosts[i].NotYet = h.Held && !sc.isExcluded(i, h)
 	}
 	if len(waiting) == 0 {
 		return
 	}
 
-	sc.refreshStates(ctx, s, waiting)
+	sc.refreshStates(ctx, progress, waiting)
 	sc.mu.Lock()
 	defer sc.mu.Unlock()
 	for _, i := range waiting {
-		s.Hosts[i].NotYet = true
+		progress.Hosts[i].NotYet = true
 	}
 	if !sc.isInWindow() {
 		return
 	}
 
 	var idle, busy []int
-	for _, i := range sc.selectNextLocked(s, waiting) {
+	for _, i := range sc.selectNextLocked(progress, waiting) {
 		if sc.states[i].Busy {
 			busy = append(busy, i)
 		} else {
 			idle = append(idle, i)
 		}
 	}
+
 	admit := func(nodes []int, room int, to phase) {
 		for _, i := range nodes[:max(0, min(room, len(nodes)))] {
-			s.Hosts[i].NotYet = false
+			progress.Hosts[i].NotYet = false
 			sc.setPhaseLocked(i, to)
 		}
 	}
@@ -153,36 +154,37 @@ func (sc *scheduler) stepOf(i int) int {
 
 // admitStep admits the nodes of the steps that have started, or of the next step once those have
 // ended.
-func (sc *scheduler) admitStep(s rollout.Progress) {
+func (sc *scheduler) admitStep(progress rollout.Progress) {
 	last := -1
 	isNext := func(h rollout.HostProgress) bool {
 		mayRun := h.Started || !h.Held
 		return h.Outcome == "" && mayRun
 	}
-	if i := slices.IndexFunc(s.Hosts, isNext); i >= 0 {
+	if i := slices.IndexFunc(progress.Hosts, isNext); i >= 0 {
 		last = sc.stepOf(i)
 	}
-	for i, h := range s.Hosts {
+	for i, h := range progress.Hosts {
 		if h.Attempts > 0 {
 			last = max(last, sc.stepOf(i))
 		}
 	}
-	for i, h := range s.Hosts {
-		s.Hosts[i].NotYet = h.Held || sc.stepOf(i) > last
+
+	for i, h := range progress.Hosts {
+		progress.Hosts[i].NotYet = h.Held || sc.stepOf(i) > last
 	}
 }
 
 // selectNextLocked returns the waiting nodes that may be admitted. A node that is out of service or
 // unhealthy is likely to fail, which could halt the session before the healthy nodes are upgraded.
 // Such nodes therefore wait until all others have started to boot.
-func (sc *scheduler) selectNextLocked(s rollout.Progress, waiting []int) []int {
+func (sc *scheduler) selectNextLocked(progress rollout.Progress, waiting []int) []int {
 	var healthy, untried []int
 	for _, i := range waiting {
 		if sc.isSuspect(i) {
 			continue
 		}
 		healthy = append(healthy, i)
-		if s.Hosts[i].Attempts == 0 {
+		if progress.Hosts[i].Attempts == 0 {
 			untried = append(untried, i)
 		}
 	}
@@ -248,13 +250,14 @@ func (sc *scheduler) roomToDrainLocked() int {
 // the same lock, so that no node takes the slot of the one that exhausts the failure budget. It
 // returns the nodes that are waiting for admission, starting with those that were returned to
 // service.
-func (sc *scheduler) syncWithRollout(s rollout.Progress) (waiting []int) {
+func (sc *scheduler) syncWithRollout(progress rollout.Progress) (waiting []int) {
 	sc.mu.Lock()
 	defer sc.mu.Unlock()
+
 	failed := 0
 	var notStarted []int
-	for i := range s.Hosts {
-		h := &s.Hosts[i]
+	for i := range progress.Hosts {
+		h := &progress.Hosts[i]
 		switch {
 		case h.Outcome != "":
 			sc.setPhaseLocked(i, inactive)
@@ -274,12 +277,12 @@ func (sc *scheduler) syncWithRollout(s rollout.Progress) (waiting []int) {
 		}
 	}
 
-	sc.isVerified = hasVerifiedNode(s)
-	sc.isPaused = s.Paused != ""
+	sc.isVerified = hasVerifiedNode(progress)
+	sc.isPaused = progress.Paused != ""
 	switch {
-	case s.Canceled != "":
-		sc.stopErr = lifecycle.Canceled.Errorf("not rebooted: the session was canceled %s", s.Canceled)
-	case s.Halted != "" || failed >= sc.maxFailed():
+	case progress.Canceled != "":
+		sc.stopErr = lifecycle.Canceled.Errorf("not rebooted: the session was canceled %s", progress.Canceled)
+	case progress.Halted != "" || failed >= sc.maxFailed():
 		sc.stopErr = lifecycle.Canceled.Errorf("not rebooted: the session has halted")
 	}
 	if sc.isPaused || sc.stopErr != nil {
@@ -291,13 +294,14 @@ func (sc *scheduler) syncWithRollout(s rollout.Progress) (waiting []int) {
 // refreshStates reads the states of the waiting nodes, at most once per polling interval. If the
 // read fails, the previous states stay in use; the nodes' own runs report the outage and wait for
 // it to end.
-func (sc *scheduler) refreshStates(ctx context.Context, s rollout.Progress, waiting []int) {
+func (sc *scheduler) refreshStates(ctx context.Context, progress rollout.Progress, waiting []int) {
 	if time.Since(sc.readAt) < cmp.Or(sc.PollInterval, rollout.DefaultPollInterval) {
 		return
 	}
+
 	names := make([]string, len(waiting))
 	for k, i := range waiting {
-		names[k] = s.Hosts[i].Host
+		names[k] = progress.Hosts[i].Host
 	}
 	states, _ := sc.WLM.NodeStates(ctx, names)
 	for _, n := range states {
@@ -338,6 +342,7 @@ func (sc *scheduler) pauseNode(node string) {
 func (sc *scheduler) mayKeepDrained(state Node, hasOurDrain bool) bool {
 	sc.mu.Lock()
 	defer sc.mu.Unlock()
+
 	i := sc.index[state.Name]
 	wasAdmitted := sc.phase[i] != inactive && sc.phase[i] != unreported
 	wasEmpty := sc.phase[i] == emptying || sc.phase[i] == drained

@@ -120,7 +120,7 @@ func (s Spec) validateFields(problems FieldErrors) {
 		fields[l.label] = l.field
 	}
 
-	for _, rule := range []struct {
+	rules := []struct {
 		isBroken       bool
 		field, problem string
 	}{
@@ -132,7 +132,8 @@ func (s Spec) validateFields(problems FieldErrors) {
 		{s.MaxDraining > 0 && s.Order != OrderAsFree, "max_draining",
 			"requires the as-free order: a step drains all its nodes"},
 		{s.MaxFailed < 0, "max_failed", "must not be negative"},
-	} {
+	}
+	for _, rule := range rules {
 		if rule.isBroken {
 			problems.addProblem(rule.field, rule.problem)
 		}

@@ -50,6 +50,7 @@ func (n *nodeRun) verifyImageAndHealth(ctx context.Context) error {
 func (n *nodeRun) runChecks(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, n.ReadyTimeout)
 	defer cancel()
+
 	if n.Image != nil {
 		image, err := n.Image(ctx, n.name)
 		if err != nil {
@@ -59,6 +60,7 @@ func (n *nodeRun) runChecks(ctx context.Context) error {
 			return permanentErrorf(lifecycle.Precondition, "runs the image %.80q, not %q", image, n.UpgradeTemplateID)
 		}
 	}
+
 	if n.Health != nil {
 		if err := n.Health(ctx, n.name); err != nil {
 			return lifecycle.KindOf(err).Errorf("the health check failed: %w", err)
