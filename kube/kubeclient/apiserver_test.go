@@ -79,6 +79,6 @@ func (s *apiServer) newClient(t *testing.T) kube.API {
 func newTestCluster(t *testing.T, layout fakes.Layout) (*fakes.Cluster, *apiServer, kube.API) {
 	t.Helper()
 	cluster := fakes.NewCluster(t, layout)
-	s := startAPIServer(t, fakekube.Config{Cluster: cluster})
-	return cluster, s, s.newClient(t)
+	server := startAPIServer(t, fakekube.Config{Cluster: cluster})
+	return cluster, server, server.newClient(t)
 }

@@ -2,6 +2,7 @@ package kubeclient_test
 
 import (
 	"encoding/json"
+	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -45,86 +46,157 @@ func (rec *requestRecorder) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func TestRequests(t *testing.T) {
 	rec := &requestRecorder{}
 	_, cfg := startTestServer(t, rec.ServeHTTP)
-	c := kubeclient.NewFromConfig(cfg)
+	api := kubeclient.NewFromConfig(cfg)
 	ctx := t.Context()
-	for _, tt := range []struct {
+
+	tests := []struct {
 		name string
 		do   func() error
 		want recordedRequest
 	}{
 		{
-			"node", func() error { _, err := c.Node(ctx, "w1"); return err },
-			recordedRequest{Line: "GET /api/v1/nodes/w1"},
+			name: "node",
+			do:   func() error { _, err := api.Node(ctx, "w1"); return err },
+			want: recordedRequest{Line: "GET /api/v1/nodes/w1"},
 		},
 		{
-			"nodes", func() error { _, err := c.Nodes(ctx); return err },
-			recordedRequest{Line: "GET /api/v1/nodes?limit=500"},
+			name: "nodes",
+			do:   func() error { _, err := api.Nodes(ctx); return err },
+			want: recordedRequest{Line: "GET /api/v1/nodes?limit=500"},
 		},
-		{"pods of a node", func() error { _, err := c.Pods(ctx, kube.PodQuery{Node: "w1"}); return err },
-			recordedRequest{Line: "GET /api/v1/pods?fieldSelector=spec.nodeName%3Dw1"}},
-		{"pods by label", func() error {
-			_, err := c.Pods(ctx, kube.PodQuery{Namespace: "a", Labels: "app=b,c!=d"})
-			return err
+		{
+			name: "pods of a node",
+			do:   func() error { _, err := api.Pods(ctx, kube.PodQuery{Node: "w1"}); return err },
+			want: recordedRequest{Line: "GET /api/v1/pods?fieldSelector=spec.nodeName%3Dw1"},
 		},
-			recordedRequest{Line: "GET /api/v1/namespaces/a/pods?labelSelector=app%3Db%2Cc%21%3Dd&limit=500"}},
-		{"cordon", func() error {
-			_, err := c.PatchNode(ctx, "w1", kube.NodePatch{Unschedulable: ptrTo(true)})
-			return err
+		{
+			name: "pods by label",
+			do: func() error {
+				_, err := api.Pods(ctx, kube.PodQuery{Namespace: "a", Labels: "app=b,c!=d"})
+				return err
+			},
+			want: recordedRequest{Line: "GET /api/v1/namespaces/a/pods?labelSelector=app%3Db%2Cc%21%3Dd&limit=500"},
 		},
-			recordedRequest{
-				"PATCH /api/v1/nodes/w1?fieldManager=lifecycle", "application/merge-patch+json",
-				`{"metadata":{},"spec":{"unschedulable":true}}`,
-			}},
-		{"patch", func() error {
-			_, err := c.PatchNode(ctx, "w1", kube.NodePatch{
-				Version: "12", Labels: map[string]*string{"a": ptrTo("b"), "c": nil},
-				Annotations: map[string]*string{"d": nil},
-				Taints:      &[]kube.Taint{{Key: "k", Value: "v", Effect: "NoSchedule"}},
-			})
-			return err
-		}, recordedRequest{"PATCH /api/v1/nodes/w1?fieldManager=lifecycle-settings", "application/merge-patch+json",
-			`{"metadata":{"resourceVersion":"12","labels":{"a":"b","c":null},"annotations":{"d":null}},` +
-				`"spec":{"taints":[{"key":"k","value":"v","effect":"NoSchedule"}]}}`}},
-		{"no taints", func() error {
-			_, err := c.PatchNode(ctx, "w1", kube.NodePatch{Version: "12", Taints: &[]kube.Taint{}})
-			return err
-		}, recordedRequest{
-			"PATCH /api/v1/nodes/w1?fieldManager=lifecycle-settings", "application/merge-patch+json",
-			`{"metadata":{"resourceVersion":"12"},"spec":{"taints":[]}}`,
-		}},
-		{"delete a node", func() error { return c.DeleteNode(ctx, "w1", "u-9") },
-			recordedRequest{"DELETE /api/v1/nodes/w1", "application/json",
-				`{"kind":"DeleteOptions","apiVersion":"v1","preconditions":{"uid":"u-9"}}`}},
-		{"evict", func() error { return c.Evict(ctx, webPodRef, ptrTo(90*time.Second)) },
-			recordedRequest{"POST /api/v1/namespaces/default/pods/web-0/eviction", "application/json",
-				`{"kind":"Eviction","apiVersion":"policy/v1","metadata":{"name":"web-0","namespace":"default"},` +
-					`"deleteOptions":{"kind":"DeleteOptions","apiVersion":"v1","gracePeriodSeconds":90,"preconditions":{"uid":"u-1"}}}`}},
-		{"evict whichever", func() error { return c.Evict(ctx, kube.PodRef{Namespace: "default", Name: "web-0"}, nil) },
-			recordedRequest{"POST /api/v1/namespaces/default/pods/web-0/eviction", "application/json",
-				`{"kind":"Eviction","apiVersion":"policy/v1","metadata":{"name":"web-0","namespace":"default"},` +
-					`"deleteOptions":{"kind":"DeleteOptions","apiVersion":"v1"}}`}},
-		{"a little grace is not none", func() error { return c.DeletePod(ctx, webPodRef, ptrTo(time.Millisecond)) },
-			recordedRequest{"DELETE /api/v1/namespaces/default/pods/web-0", "application/json",
-				`{"kind":"DeleteOptions","apiVersion":"v1","gracePeriodSeconds":1,"preconditions":{"uid":"u-1"}}`}},
-		{"at once", func() error { return c.DeletePod(ctx, webPodRef, zeroGrace) },
-			recordedRequest{"DELETE /api/v1/namespaces/default/pods/web-0", "application/json",
-				`{"kind":"DeleteOptions","apiVersion":"v1","gracePeriodSeconds":0,"preconditions":{"uid":"u-1"}}`}},
-		{"budgets", func() error { _, err := c.Budgets(ctx, "a"); return err },
-			recordedRequest{Line: "GET /apis/policy/v1/namespaces/a/poddisruptionbudgets?limit=500"}},
-		{"an object", func() error {
-			_, err := c.Objects(ctx, kube.ObjectQuery{Version: "v1", Resource: "secrets", Namespace: "a", Name: "b"})
-			return err
-		}, recordedRequest{Line: "GET /api/v1/namespaces/a/secrets/b"}},
-		{"objects of a group", func() error {
-			_, err := c.Objects(ctx, kube.ObjectQuery{
-				Group: "acid.zalan.do", Version: "v1", Resource: "postgresqls", Labels: "a=b",
-			})
-			return err
-		}, recordedRequest{Line: "GET /apis/acid.zalan.do/v1/postgresqls?labelSelector=a%3Db&limit=500"}},
-	} {
+		{
+			name: "cordon",
+			do: func() error {
+				_, err := api.PatchNode(ctx, "w1", kube.NodePatch{Unschedulable: new(true)})
+				return err
+			},
+			want: recordedRequest{
+				Line: "PATCH /api/v1/nodes/w1?fieldManager=lifecycle",
+				Type: "application/merge-patch+json",
+				Body: `{"metadata":{},"spec":{"unschedulable":true}}`,
+			},
+		},
+		{
+			name: "patch",
+			do: func() error {
+				_, err := api.PatchNode(ctx, "w1", kube.NodePatch{
+					Version: "12", Labels: map[string]*string{"a": new("b"), "c": nil},
+					Annotations: map[string]*string{"d": nil},
+					Taints:      &[]kube.Taint{{Key: "k", Value: "v", Effect: "NoSchedule"}},
+				})
+				return err
+			},
+			want: recordedRequest{
+				Line: "PATCH /api/v1/nodes/w1?fieldManager=lifecycle-settings",
+				Type: "application/merge-patch+json",
+				Body: `{"metadata":{"resourceVersion":"12","labels":{"a":"b","c":null},"annotations":{"d":null}},` +
+					`"spec":{"taints":[{"key":"k","value":"v","effect":"NoSchedule"}]}}`,
+			},
+		},
+		{
+			name: "no taints",
+			do: func() error {
+				_, err := api.PatchNode(ctx, "w1", kube.NodePatch{Version: "12", Taints: &[]kube.Taint{}})
+				return err
+			},
+			want: recordedRequest{
+				Line: "PATCH /api/v1/nodes/w1?fieldManager=lifecycle-settings",
+				Type: "application/merge-patch+json",
+				Body: `{"metadata":{"resourceVersion":"12"},"spec":{"taints":[]}}`,
+			},
+		},
+		{
+			name: "delete a node",
+			do:   func() error { return api.DeleteNode(ctx, "w1", "u-9") },
+			want: recordedRequest{
+				Line: "DELETE /api/v1/nodes/w1",
+				Type: "application/json",
+				Body: `{"kind":"DeleteOptions","apiVersion":"v1","preconditions":{"uid":"u-9"}}`,
+			},
+		},
+		{
+			name: "evict",
+			do:   func() error { return api.Evict(ctx, webPodRef, new(90*time.Second)) },
+			want: recordedRequest{
+				Line: "POST /api/v1/namespaces/default/pods/web-0/eviction",
+				Type: "application/json",
+				Body: `{"kind":"Eviction","apiVersion":"policy/v1","metadata":{"name":"web-0","namespace":"default"},` +
+					`"deleteOptions":{"kind":"DeleteOptions","apiVersion":"v1","gracePeriodSeconds":90,"preconditions":{"uid":"u-1"}}}`,
+			},
+		},
+		{
+			name: "evict without a UID",
+			do:   func() error { return api.Evict(ctx, kube.PodRef{Namespace: "default", Name: "web-0"}, nil) },
+			want: recordedRequest{
+				Line: "POST /api/v1/namespaces/default/pods/web-0/eviction",
+				Type: "application/json",
+				Body: `{"kind":"Eviction","apiVersion":"policy/v1","metadata":{"name":"web-0","namespace":"default"},` +
+					`"deleteOptions":{"kind":"DeleteOptions","apiVersion":"v1"}}`,
+			},
+		},
+		{
+			name: "a short grace period is rounded up",
+			do:   func() error { return api.DeletePod(ctx, webPodRef, new(time.Millisecond)) },
+			want: recordedRequest{
+				Line: "DELETE /api/v1/namespaces/default/pods/web-0",
+				Type: "application/json",
+				Body: `{"kind":"DeleteOptions","apiVersion":"v1","gracePeriodSeconds":1,"preconditions":{"uid":"u-1"}}`,
+			},
+		},
+		{
+			name: "no grace period",
+			do:   func() error { return api.DeletePod(ctx, webPodRef, zeroGrace) },
+			want: recordedRequest{
+				Line: "DELETE /api/v1/namespaces/default/pods/web-0",
+				Type: "application/json",
+				Body: `{"kind":"DeleteOptions","apiVersion":"v1","gracePeriodSeconds":0,"preconditions":{"uid":"u-1"}}`,
+			},
+		},
+		{
+			name: "budgets",
+			do:   func() error { _, err := api.Budgets(ctx, "a"); return err },
+			want: recordedRequest{Line: "GET /apis/policy/v1/namespaces/a/poddisruptionbudgets?limit=500"},
+		},
+		{
+			name: "an object",
+			do: func() error {
+				_, err := api.Objects(ctx, kube.ObjectQuery{
+					Version: "v1", Resource: "secrets", Namespace: "a", Name: "b",
+				})
+				return err
+			},
+			want: recordedRequest{Line: "GET /api/v1/namespaces/a/secrets/b"},
+		},
+		{
+			name: "objects of a group",
+			do: func() error {
+				_, err := api.Objects(ctx, kube.ObjectQuery{
+					Group: "acid.zalan.do", Version: "v1", Resource: "postgresqls", Labels: "a=b",
+				})
+				return err
+			},
+			want: recordedRequest{Line: "GET /apis/acid.zalan.do/v1/postgresqls?labelSelector=a%3Db&limit=500"},
+		},
+	}
+	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			rec.seen = nil
+
 			require.NoError(t, tt.do())
+
 			require.Len(t, rec.seen, 1)
 			require.Empty(t, cmp.Diff(tt.want, rec.seen[0]))
 		})
@@ -135,106 +207,110 @@ func TestRequests(t *testing.T) {
 // version.
 func TestPages(t *testing.T) {
 	var lines []string
-	forget := false
+	isTokenExpired := false
 	_, cfg := startTestServer(t, func(w http.ResponseWriter, r *http.Request) {
 		lines = append(lines, r.URL.RawQuery)
-		item := func(version, next, name string) {
+		writePage := func(version, next, name string) {
+			const page = `{"kind":"PodList","apiVersion":"v1","metadata":{"resourceVersion":%q,"continue":%q},` +
+				`"items":[{"metadata":{"name":%q}}]}`
 			w.Header().Set("Content-Type", "application/json")
-			_, _ = io.WriteString(w, `{"kind":"PodList","apiVersion":"v1","metadata":{"resourceVersion":"`+version+
-				`","continue":"`+next+
-				`"},"items":[{"metadata":{"name":"`+name+`"}}]}`)
+			fmt.Fprintf(w, page, version, next, name)
 		}
 		switch q := r.URL.Query(); {
 		case q.Get("limit") == "":
-			item("30", "", "all")
+			writePage("30", "", "all")
 		case q.Get("continue") == "":
-			item("20", "more", "first")
-		case forget:
+			writePage("20", "more", "first")
+		case isTokenExpired:
 			statusHandler(410, "Expired", "the continue parameter is too old", nil)(w, r)
 		default:
-			item("20", "", "second")
+			writePage("20", "", "second")
 		}
 	})
-	c := kubeclient.NewFromConfig(cfg)
-	names := func(l kube.PodList) (all []string) {
-		for _, p := range l.Pods {
+	api := kubeclient.NewFromConfig(cfg)
+	names := func(list kube.PodList) (all []string) {
+		for _, p := range list.Pods {
 			all = append(all, p.Name)
 		}
 		return all
 	}
-	l, err := c.Pods(t.Context(), kube.PodQuery{})
+
+	list, err := api.Pods(t.Context(), kube.PodQuery{})
 	require.NoError(t, err)
-	require.Equal(t, []string{"first", "second"}, names(l))
-	require.Equal(t, "20", l.Version)
+	require.Equal(t, []string{"first", "second"}, names(list))
+	require.Equal(t, "20", list.Version)
 	require.Equal(t, []string{"limit=500", "continue=more&limit=500"}, lines)
 
-	forget = true
-	l, err = c.Pods(t.Context(), kube.PodQuery{})
+	isTokenExpired = true
+	list, err = api.Pods(t.Context(), kube.PodQuery{})
 	require.NoError(t, err)
-	require.Equal(t, []string{"all"}, names(l))
-	require.Equal(t, "30", l.Version)
+	require.Equal(t, []string{"all"}, names(list))
+	require.Equal(t, "30", list.Version)
 }
 
 // Invalid arguments are refused before anything is sent.
 func TestInvalid(t *testing.T) {
 	rec := &requestRecorder{}
 	srv, cfg := startTestServer(t, rec.ServeHTTP)
-	good := kubeclient.NewFromConfig(cfg)
+	api := kubeclient.NewFromConfig(cfg)
 	ctx := t.Context()
-	first := func(cfg kubeclient.Config) func() error {
+	firstCallWith := func(cfg kubeclient.Config) func() error {
 		return func() error { _, err := kubeclient.NewFromConfig(cfg).Node(ctx, "w1"); return err }
 	}
-	broken := func(text string) string {
+	writeKubeconfig := func(text string) string {
 		file := filepath.Join(t.TempDir(), "kubeconfig")
 		require.NoError(t, os.WriteFile(file, []byte(text), 0o600))
 		return file
 	}
-	for name, do := range map[string]func() error{
-		"no server":          first(kubeclient.Config{}),
-		"two servers":        first(kubeclient.Config{REST: cfg.REST, InCluster: true}),
-		"context of nothing": first(kubeclient.Config{REST: cfg.REST, Context: "site"}),
-		"no such file":       first(kubeclient.Config{Kubeconfig: filepath.Join(t.TempDir(), "none")}),
-		"not a kubeconfig": first(kubeclient.Config{
-			Kubeconfig: broken("users: [{name: a, user: {token: tok-1234}}"),
-		}),
-		"no such context": first(kubeclient.Config{
-			Kubeconfig: broken(kubeconfigFor(srv.URL)), Context: "elsewhere",
-		}),
-		"an address that is none": first(kubeclient.Config{REST: &rest.Config{Host: "http://a b"}}),
 
-		"no node":           func() error { _, err := good.Node(ctx, ""); return err },
-		"a path for a node": func() error { _, err := good.Node(ctx, "../secrets"); return err },
-		"patch of no node":  func() error { _, err := good.PatchNode(ctx, "", kube.NodePatch{}); return err },
-		"taints of no version": func() error {
-			_, err := good.PatchNode(ctx, "w1", kube.NodePatch{Taints: &[]kube.Taint{}})
+	tests := map[string]func() error{
+		"no server":              firstCallWith(kubeclient.Config{}),
+		"two servers":            firstCallWith(kubeclient.Config{REST: cfg.REST, InCluster: true}),
+		"context without a file": firstCallWith(kubeclient.Config{REST: cfg.REST, Context: "site"}),
+		"no such file":           firstCallWith(kubeclient.Config{Kubeconfig: filepath.Join(t.TempDir(), "none")}),
+		"not a kubeconfig": firstCallWith(kubeclient.Config{
+			Kubeconfig: writeKubeconfig("users: [{name: a, user: {token: tok-1234}}"),
+		}),
+		"no such context": firstCallWith(kubeclient.Config{
+			Kubeconfig: writeKubeconfig(kubeconfigFor(srv.URL)), Context: "elsewhere",
+		}),
+		"invalid address": firstCallWith(kubeclient.Config{REST: &rest.Config{Host: "http://a b"}}),
+
+		"no node":           func() error { _, err := api.Node(ctx, ""); return err },
+		"a path for a node": func() error { _, err := api.Node(ctx, "../secrets"); return err },
+		"patch of no node":  func() error { _, err := api.PatchNode(ctx, "", kube.NodePatch{}); return err },
+		"taints without a version": func() error {
+			_, err := api.PatchNode(ctx, "w1", kube.NodePatch{Taints: &[]kube.Taint{}})
 			return err
 		},
-		"deletion of no node":  func() error { return good.DeleteNode(ctx, "", "u") },
-		"any node of the name": func() error { return good.DeleteNode(ctx, "w1", "") },
-		"deletion of all pods": func() error { return good.DeletePod(ctx, kube.PodRef{Namespace: "default"}, nil) },
-		"eviction of no pod":   func() error { return good.Evict(ctx, kube.PodRef{Namespace: "default"}, nil) },
-		"pod of no namespace":  func() error { return good.Evict(ctx, kube.PodRef{Name: "web-0"}, nil) },
+		"deletion of no node":     func() error { return api.DeleteNode(ctx, "", "u") },
+		"deletion without a UID":  func() error { return api.DeleteNode(ctx, "w1", "") },
+		"deletion of all pods":    func() error { return api.DeletePod(ctx, kube.PodRef{Namespace: "default"}, nil) },
+		"eviction of no pod":      func() error { return api.Evict(ctx, kube.PodRef{Namespace: "default"}, nil) },
+		"pod without a namespace": func() error { return api.Evict(ctx, kube.PodRef{Name: "web-0"}, nil) },
 		"a path for a pod": func() error {
-			return good.Evict(ctx, kube.PodRef{Namespace: "a/b", Name: "web-0"}, nil)
+			return api.Evict(ctx, kube.PodRef{Namespace: "a/b", Name: "web-0"}, nil)
 		},
-		"pods of a path":    func() error { _, err := good.Pods(ctx, kube.PodQuery{Namespace: ".."}); return err },
-		"budgets of a path": func() error { _, err := good.Budgets(ctx, ".."); return err },
+		"pods of a path":    func() error { _, err := api.Pods(ctx, kube.PodQuery{Namespace: ".."}); return err },
+		"budgets of a path": func() error { _, err := api.Budgets(ctx, ".."); return err },
 		"no resource": func() error {
-			_, err := good.Objects(ctx, kube.ObjectQuery{Version: "v1"})
+			_, err := api.Objects(ctx, kube.ObjectQuery{Version: "v1"})
 			return err
 		},
 		"no version": func() error {
-			_, err := good.Objects(ctx, kube.ObjectQuery{Resource: "secrets"})
+			_, err := api.Objects(ctx, kube.ObjectQuery{Resource: "secrets"})
 			return err
 		},
-		"watch of no version": func() error { return good.WatchPods(ctx, kube.PodQuery{}, "", nil) },
-	} {
+		"watch without a version": func() error { return api.WatchPods(ctx, kube.PodQuery{}, "", nil) },
+	}
+	for name, do := range tests {
 		t.Run(name, func(t *testing.T) {
 			err := do()
 			require.ErrorIs(t, err, lifecycle.Invalid)
 			require.NotContains(t, err.Error(), "tok-1234")
 		})
 	}
+
 	require.Empty(t, rec.seen)
 }
 
@@ -261,27 +337,32 @@ func TestKubeconfig(t *testing.T) {
 	}))
 	t.Cleanup(srv.Close)
 	file := filepath.Join(t.TempDir(), "kubeconfig")
-	current, other := kubeclient.NewFromConfig(kubeclient.Config{Kubeconfig: file}),
-		kubeclient.NewFromConfig(kubeclient.Config{Kubeconfig: file, Context: "other"})
-	require.ErrorIs(t, read(t.Context(), current), lifecycle.Invalid)
+	current := kubeclient.NewFromConfig(kubeclient.Config{Kubeconfig: file})
+	other := kubeclient.NewFromConfig(kubeclient.Config{Kubeconfig: file, Context: "other"})
+
+	require.ErrorIs(t, getNode(t.Context(), current), lifecycle.Invalid)
+
 	require.NoError(t, os.WriteFile(file, []byte(kubeconfigFor(srv.URL)), 0o600))
-	require.NoError(t, read(t.Context(), current))
-	require.NoError(t, read(t.Context(), other))
+	require.NoError(t, getNode(t.Context(), current))
+	require.NoError(t, getNode(t.Context(), other))
 	require.Equal(t, []string{"Bearer tok-1234", ""}, tokens)
 }
 
 // Calls are slowed down only by a limit in Config.REST.
 func TestLimits(t *testing.T) {
 	serveInBubble(t, (&requestRecorder{}).ServeHTTP, overHTTP2, func(t *testing.T, cfg kubeclient.Config) {
-		calls := func(c kube.API, n int) time.Duration {
+		calls := func(api kube.API, n int) time.Duration {
 			began := time.Now()
 			for range n {
-				require.NoError(t, read(t.Context(), c))
+				require.NoError(t, getNode(t.Context(), api))
 			}
 			return time.Since(began)
 		}
+
 		require.Zero(t, calls(kubeclient.NewFromConfig(cfg), 30), "client-go's default is 5 per second, after 10")
-		cfg.REST.QPS, cfg.REST.Burst = 2, 1
+
+		cfg.REST.QPS = 2
+		cfg.REST.Burst = 1
 		require.Equal(t, 5*time.Second, calls(kubeclient.NewFromConfig(cfg), 11))
 	})
 
@@ -292,7 +373,7 @@ func TestLimits(t *testing.T) {
 
 // ToleratesCordon agrees with the scheduler.
 func TestToleratesCordon(t *testing.T) {
-	for toleration, want := range map[string]bool{
+	tests := map[string]bool{
 		`{"operator":"Exists"}`:                                          true,
 		`{"operator":"Exists","effect":"NoSchedule"}`:                    true,
 		`{"key":"node.kubernetes.io/unschedulable"}`:                     true,
@@ -300,23 +381,28 @@ func TestToleratesCordon(t *testing.T) {
 		`{"key":"CriticalAddonsOnly","operator":"Exists"}`:               false,
 		`{"key":"node.kubernetes.io/unschedulable","value":"x"}`:         false,
 		`{"key":"node.kubernetes.io/unschedulable","operator":"Exists"}`: true,
-	} {
-		c, _, err := kubeclient.PodChange("ADDED",
-			json.RawMessage(`{"spec":{"tolerations":[{"key":"other"},`+toleration+`]}}`))
-		require.NoError(t, err)
-		require.Equal(t, want, c.Pod.ToleratesCordon, toleration)
+	}
+	for toleration, want := range tests {
+		t.Run(toleration, func(t *testing.T) {
+			change, _, err := kubeclient.PodChange("ADDED",
+				json.RawMessage(`{"spec":{"tolerations":[{"key":"other"},`+toleration+`]}}`))
+
+			require.NoError(t, err)
+			require.Equal(t, want, change.Pod.ToleratesCordon, toleration)
+		})
 	}
 }
 
 // Only a pod that was created with spec.nodeName has a manager for that field.
 func TestReplacementOfAPodWithAFixedNodeNeedNotLeave(t *testing.T) {
-	for name, tt := range map[string]struct {
+	tests := map[string]struct {
 		managedFields string
 		want          bool
 	}{
 		"created with nodeName":  {`{"f:spec":{"f:containers":{},"f:nodeName":{}}}`, true},
 		"bound by the scheduler": {`{"f:spec":{"f:containers":{}}}`, false},
-	} {
+	}
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			pod := `{"spec":{"nodeName":"worker1"},"metadata":{"managedFields":[
 				{"manager":"kube-controller-manager","fieldsV1":` + tt.managedFields + `}]}}`
@@ -357,7 +443,9 @@ func TestCordonManager(t *testing.T) {
 		{"manager":"lifecycle","time":"2026-11-20T09:00:00Z","fieldsV1":{"f:metadata":{"f:annotations":{}}}},
 		{"manager":"kubectl","time":"2026-11-20T10:00:00Z","fieldsV1":{"f:spec":{"f:unschedulable":{}}}},
 		{"manager":"kubelet","time":"2026-11-20T11:00:00Z","fieldsV1":{"f:status":{}}}]}}`))
+
 	n, err := kubeclient.NewFromConfig(cfg).Node(t.Context(), "w1")
+
 	require.NoError(t, err)
 	require.Equal(t, "kubectl", n.CordonManager)
 	require.Equal(t, time.Date(2026, 11, 20, 10, 0, 0, 0, time.UTC), n.CordonedAt)

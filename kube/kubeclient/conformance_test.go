@@ -2,6 +2,7 @@ package kubeclient_test
 
 import (
 	"context"
+	"maps"
 	"path"
 	"slices"
 	"strings"
@@ -27,20 +28,21 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-func runConformanceSuite(t *testing.T, cluster *fakes.Cluster, c kube.API, object kube.ObjectQuery) {
+func runConformanceSuite(t *testing.T, cluster *fakes.Cluster, api kube.API, object kube.ObjectQuery) {
 	t.Helper()
-	k := cluster.Kubernetes()
+	kubernetes := cluster.Kubernetes()
 	kubetest.Run(t, kubetest.Harness{
-		API: c, Node: "ncn-w001", Object: object, Compact: k.CompactWatchHistory,
-		AddPod:    func(_ context.Context, p kube.Pod) error { k.AddPod(p); return nil },
-		AddBudget: func(_ context.Context, b kube.PodDisruptionBudget) error { k.AddBudget(b); return nil },
+		API: api, Node: "ncn-w001", Object: object, Compact: kubernetes.CompactWatchHistory,
+		AddPod:    func(_ context.Context, p kube.Pod) error { kubernetes.AddPod(p); return nil },
+		AddBudget: func(_ context.Context, b kube.PodDisruptionBudget) error { kubernetes.AddBudget(b); return nil },
 	})
 }
 
 func TestConformance(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster, _, c := newTestCluster(t, fakes.Layout{Masters: 1, Workers: 2})
-		runConformanceSuite(t, cluster, c, kube.ObjectQuery{
+		cluster, _, api := newTestCluster(t, fakes.Layout{Masters: 1, Workers: 2})
+
+		runConformanceSuite(t, cluster, api, kube.ObjectQuery{
 			Version: "v1", Resource: "configmaps", Namespace: "nexus", Name: "cray-precache-images",
 		})
 	})
@@ -51,13 +53,26 @@ func formatPermission(verb, group, resource string) string {
 	return verb + " " + group + "/" + resource
 }
 
+// The positions of the roles in clusterrole.yaml.
+const (
+	clusterWideRole = 0
+	postgresRole    = 1
+	locksRole       = 2
+	probeRole       = 4
+)
+
 // rolePermissions returns the permissions of the nth role in clusterrole.yaml.
 func rolePermissions(t *testing.T, n int) (all []string) {
 	t.Helper()
 	var role rbacv1.ClusterRole
 	require.NoError(t, yaml.Unmarshal([]byte(strings.Split(kubeclient.ClusterRoleYAML(), "---")[n]), &role))
-	require.Equal(t, map[bool]string{true: "ClusterRole", false: "Role"}[role.Namespace == ""], role.Kind)
+	wantKind := "Role"
+	if role.Namespace == "" {
+		wantKind = "ClusterRole"
+	}
+	require.Equal(t, wantKind, role.Kind)
 	require.Equal(t, rbacv1.SchemeGroupVersion.String(), role.APIVersion)
+
 	for _, rule := range role.Rules {
 		for _, group := range rule.APIGroups {
 			for _, resource := range rule.Resources {
@@ -74,66 +89,64 @@ func rolePermissions(t *testing.T, n int) (all []string) {
 // Package kube works with exactly the permissions of the cluster role, and uses each of them.
 func TestClusterRole(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		granted, ofRecord := rolePermissions(t, 0), rolePermissions(t, 2)
+		granted := rolePermissions(t, clusterWideRole)
+		grantedForLocks := rolePermissions(t, locksRole)
 		var mu sync.Mutex
-		used, lacking := map[string]bool{}, map[string]bool{}
+		used, missing := map[string]bool{}, map[string]bool{}
 		cluster := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 3})
-		s := startAPIServer(t,
-			fakekube.Config{Cluster: cluster, Allow: func(verb, group, resource, subresource, namespace string) bool {
-				if subresource != "" {
-					resource += "/" + subresource
-				}
-				mu.Lock()
-				defer mu.Unlock()
-				r := formatPermission(verb, group, resource)
-				isWriteOfSuite := resource == "configmaps" || r == "create /pods"
-				isOfSuite := namespace == "kubetest" && isWriteOfSuite
-				if isOfSuite || namespace == "kube-system" && slices.Contains(ofRecord, r) {
-					return true
-				}
-				if !slices.Contains(granted, r) {
-					lacking[r] = true
-					return false
-				}
-				used[r] = true
-				return true
-			}})
-		c := s.newClient(t)
+		allow := func(verb, group, resource, subresource, namespace string) bool {
+			mu.Lock()
+			defer mu.Unlock()
 
-		runConformanceSuite(t, cluster, c, kube.ObjectQuery{})
-		runRebuildChecks(t, cluster, c)
+			resource = path.Join(resource, subresource)
+			permission := formatPermission(verb, group, resource)
+			isSuiteResource := resource == "configmaps" || permission == "create /pods"
+			isForSuite := namespace == "kubetest" && isSuiteResource
+			isForLocks := namespace == "kube-system" && slices.Contains(grantedForLocks, permission)
+			if isForSuite || isForLocks {
+				return true
+			}
+
+			if !slices.Contains(granted, permission) {
+				missing[permission] = true
+				return false
+			}
+			used[permission] = true
+			return true
+		}
+		api := startAPIServer(t, fakekube.Config{Cluster: cluster, Allow: allow}).newClient(t)
+
+		runConformanceSuite(t, cluster, api, kube.ObjectQuery{})
+		runRebuildChecks(t, cluster, api)
 		site := cluster.Site()
-		site.Kube = c
+		site.Kube = api
 		require.NoError(t, ncn.CheckPrerequisites(t.Context(), site.Host("ncn-w001")))
-		readNodeState(t, cluster, c)
-		require.NoError(t, workload.Check(t.Context(), c, "ncn-w001", []workload.Workload{
+		readNodeState(t, cluster, api)
+		require.NoError(t, workload.Check(t.Context(), api, "ncn-w001", []workload.Workload{
 			{Namespace: "gone", APIVersion: "apps/v1", Kind: "DaemonSet", Name: "a", Ready: 1},
 			{Namespace: "gone", APIVersion: "apps/v1", Kind: "ReplicaSet", Name: "a", Ready: 1},
 			{Namespace: "gone", APIVersion: "apps/v1", Kind: "StatefulSet", Name: "a", Ready: 1},
 		}, new(workload.Stability)))
-		drainAndRemoveNode(t, cluster, c)
+		drainAndRemoveNode(t, cluster, api)
 
 		mu.Lock()
 		defer mu.Unlock()
-		require.Empty(t, lacking, "the role is missing these permissions")
-		var all []string
-		for r := range used {
-			all = append(all, r)
-		}
-		slices.Sort(all)
+		require.Empty(t, missing, "the role is missing these permissions")
+		all := slices.Sorted(maps.Keys(used))
 		require.Empty(t, cmp.Diff(granted, all), "the role has permissions that nothing uses (-)")
 	})
 }
 
 // runRebuildChecks makes the reads of the checks before a rebuild.
-func runRebuildChecks(t *testing.T, cluster *fakes.Cluster, c kube.API) {
+func runRebuildChecks(t *testing.T, cluster *fakes.Cluster, api kube.API) {
 	t.Helper()
 	ctx := t.Context()
 	site := cluster.Site()
-	site.Kube = c
+	site.Kube = api
 	require.NoError(t, ncn.PreRebuild(ctx, site.Host("ncn-w001"), ncn.Worker))
-	_, err := c.Nodes(ctx)
+	_, err := api.Nodes(ctx)
 	require.NoError(t, err)
+
 	require.NoError(t, cluster.Kubernetes().SetObject(kube.Object{JSON: []byte(`{"apiVersion": "v1",
 		"kind": "PersistentVolume", "metadata": {"name": "a"}, "spec": {"csi": {"driver": "driver.longhorn.io"}}}`)}))
 	require.NoError(t, cluster.Kubernetes().SetObject(kube.Object{JSON: []byte(`{"apiVersion": "longhorn.io/v1beta2",
@@ -145,73 +158,81 @@ func runRebuildChecks(t *testing.T, cluster *fakes.Cluster, c kube.API) {
 
 // drainAndRemoveNode drains and removes a node, with a pod that a budget blocks and that is
 // therefore deleted.
-func drainAndRemoveNode(t *testing.T, cluster *fakes.Cluster, c kube.API) {
+func drainAndRemoveNode(t *testing.T, cluster *fakes.Cluster, api kube.API) {
 	t.Helper()
-	ctx, k := t.Context(), cluster.Kubernetes()
-	k.AddWorkload(newWorkload("web", 2, "ncn-w002", "ncn-w003"))
-	k.AddBudget(kube.PodDisruptionBudget{Meta: kube.Meta{Name: "web"}, MinAvailable: "2",
+	ctx := t.Context()
+	kubernetes := cluster.Kubernetes()
+	kubernetes.AddWorkload(newWorkload("web", 2, "ncn-w002", "ncn-w003"))
+	kubernetes.AddBudget(kube.PodDisruptionBudget{Meta: kube.Meta{Name: "web"}, MinAvailable: "2",
 		Selector: &kube.Selector{MatchLabels: map[string]string{"app": "web"}}})
-	k.AllowBudgetOverride("default")
-	p, err := kube.PredictDrain(ctx, c, "ncn-w002")
+	kubernetes.AllowBudgetOverride("default")
+
+	p, err := kube.PredictDrain(ctx, api, "ncn-w002")
 	require.NoError(t, err)
 	require.True(t, slices.ContainsFunc(p.BlockedPods(), func(f kube.PodPrediction) bool {
 		return strings.HasPrefix(f.Pod.Name, "web-")
 	}))
-	m, err := kube.SnapshotNode(ctx, c, "ncn-w002")
+
+	snapshot, err := kube.SnapshotNode(ctx, api, "ncn-w002")
 	require.NoError(t, err)
-	require.NoError(t, kube.Drain(ctx, c, "ncn-w002", kube.WithTimeout(time.Minute),
+	require.NoError(t, kube.Drain(ctx, api, "ncn-w002", kube.WithTimeout(time.Minute),
 		kube.WithPollInterval(100*time.Millisecond),
 		kube.WithPolicy(kube.Policy{
 			EmptyDir: true, Default: kube.Rule{Action: kube.Skip},
 			Namespaces: map[string]kube.Rule{"default": {Action: kube.Delete, Reason: "a test"}},
 		})))
 	require.Empty(t, podsToEvict(cluster, "ncn-w002", "default"))
+
 	off := func(context.Context) (bool, error) { return true, nil }
-	require.NoError(t, kube.RemoveNode(ctx, c, m, kube.WithPowerOffCheck(off)))
-	_, err = c.Node(ctx, "ncn-w002")
+	require.NoError(t, kube.RemoveNode(ctx, api, snapshot, kube.WithPowerOffCheck(off)))
+	_, err = api.Node(ctx, "ncn-w002")
 	require.ErrorIs(t, err, lifecycle.NotFound)
 }
 
-func readNodeState(t *testing.T, cluster *fakes.Cluster, c kube.API) {
+// readNodeState reads a node's attached volumes and its kubelet's lease.
+func readNodeState(t *testing.T, cluster *fakes.Cluster, api kube.API) {
 	t.Helper()
 	want := []string{"kubernetes.io/csi/rbd^1"}
 	cluster.Kubernetes().ChangeNode("ncn-w001", func(n *kube.Node) { n.Volumes = want })
-	volumes, err := kube.AttachedVolumes(t.Context(), c, "ncn-w001")
+	volumes, err := kube.AttachedVolumes(t.Context(), api, "ncn-w001")
 	require.NoError(t, err)
 	require.Equal(t, want, volumes)
-	beat, err := kubelease.LastHeartbeat(t.Context(), c, "ncn-w001")
+
+	beat, err := kubelease.LastHeartbeat(t.Context(), api, "ncn-w001")
 	require.NoError(t, err)
 	require.WithinDuration(t, time.Now(), beat, time.Minute)
 }
 
 func TestNamespacedRoles(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		everywhere := rolePermissions(t, 0)
-		local := map[string][]string{"services": rolePermissions(t, 1), "kube-system": rolePermissions(t, 2)}
+		everywhere := rolePermissions(t, clusterWideRole)
+		local := map[string][]string{
+			"services":    rolePermissions(t, postgresRole),
+			"kube-system": rolePermissions(t, locksRole),
+		}
 		require.Equal(t, []string{"create /configmaps", "update /configmaps"}, local["kube-system"])
 		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 3, Pace: 100})
-		c := startAPIServer(t,
-			fakekube.Config{Cluster: cluster, Allow: func(verb, group, resource, subresource, namespace string) bool {
-				if subresource != "" {
-					resource += "/" + subresource
-				}
-				r := formatPermission(verb, group, resource)
-				return slices.Contains(everywhere, r) || slices.Contains(local[namespace], r)
-			}}).newClient(t)
+		allow := func(verb, group, resource, subresource, namespace string) bool {
+			permission := formatPermission(verb, group, path.Join(resource, subresource))
+			return slices.Contains(everywhere, permission) || slices.Contains(local[namespace], permission)
+		}
+		api := startAPIServer(t, fakekube.Config{Cluster: cluster, Allow: allow}).newClient(t)
 		leaderNode := func() string {
-			list, err := c.Pods(t.Context(), kube.PodQuery{Labels: "spilo-role=master"})
+			list, err := api.Pods(t.Context(), kube.PodQuery{Labels: "spilo-role=master"})
 			require.NoError(t, err)
 			return list.Pods[0].Node
 		}
+
 		for range 2 { // the second switchover replaces the key of the first
 			from := leaderNode()
 			site := cluster.Site()
-			site.Kube = c
+			site.Kube = api
 			require.NoError(t, ncn.Reboot(t.Context(), site.Host(from)))
 			require.NotEqual(t, from, leaderNode())
 		}
-		requests := slices.DeleteFunc(cluster.Calls(), func(c fakes.Call) bool {
-			return c.Op != fakes.KubeCreateObject || !strings.HasPrefix(c.Detail, "services/")
+
+		requests := slices.DeleteFunc(cluster.Calls(), func(call fakes.Call) bool {
+			return call.Op != fakes.KubeCreateObject || !strings.HasPrefix(call.Detail, "services/")
 		})
 		require.Len(t, requests, 2)
 	})
@@ -221,14 +242,14 @@ func TestProbeNeedsItsRole(t *testing.T) {
 	for name, isBound := range map[string]bool{"bound": true, "not bound": false} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				everywhere := rolePermissions(t, 0)
-				local := map[string][]string{"kube-system": rolePermissions(t, 2)}
+				everywhere := rolePermissions(t, clusterWideRole)
+				local := map[string][]string{"kube-system": rolePermissions(t, locksRole)}
 				if isBound {
-					local["lifecycle-probe"] = rolePermissions(t, 4)
+					local["lifecycle-probe"] = rolePermissions(t, probeRole)
 				}
 				allow := func(verb, group, resource, subresource, namespace string) bool {
-					r := formatPermission(verb, group, path.Join(resource, subresource))
-					return slices.Contains(everywhere, r) || slices.Contains(local[namespace], r)
+					permission := formatPermission(verb, group, path.Join(resource, subresource))
+					return slices.Contains(everywhere, permission) || slices.Contains(local[namespace], permission)
 				}
 				cluster := fakes.NewCluster(t, fakes.Layout{Kubeadm: true, NoBMC: true, Masters: 1, Workers: 2})
 				site := cluster.Site()
@@ -238,7 +259,7 @@ func TestProbeNeedsItsRole(t *testing.T) {
 				permission := ncn.CheckProbePermissions(t.Context(), site.Host("worker1"))
 				require.NoError(t, ncn.Reboot(t.Context(), site.Host("worker1"), spec))
 
-				isCreation := func(c fakes.Call) bool { return c.Op == fakes.KubeCreatePod }
+				isCreation := func(call fakes.Call) bool { return call.Op == fakes.KubeCreatePod }
 				require.Equal(t, isBound, permission == nil, "%v", permission)
 				require.Equal(t, isBound, slices.ContainsFunc(cluster.Calls(), isCreation))
 			})

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"runtime"
 	"runtime/metrics"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -40,27 +41,15 @@ func newWorkload(name string, replicas int, on ...string) memkube.Workload {
 	}
 }
 
-func repeatString(s string, n int) []string {
-	all := make([]string, n)
-	for i := range all {
-		all[i] = s
-	}
-	return all
-}
-
-func podsOnNode(cluster *fakes.Cluster, node string) (pods []kube.Pod) {
-	for _, p := range cluster.Kubernetes().Pods() {
-		if p.Node == node {
-			pods = append(pods, p)
-		}
-	}
-	return pods
+// newWebOnFirstWorker returns a workload whose pods are all on ncn-w001.
+func newWebOnFirstWorker(replicas int) memkube.Workload {
+	return newWorkload("web", replicas, slices.Repeat([]string{"ncn-w001"}, replicas)...)
 }
 
 // podsToEvict returns the pods that a drain has to move.
 func podsToEvict(cluster *fakes.Cluster, node, namespace string) (pods []kube.Pod) {
-	for _, p := range podsOnNode(cluster, node) {
-		if p.Namespace == namespace {
+	for _, p := range cluster.Kubernetes().Pods() {
+		if p.Node == node && p.Namespace == namespace {
 			pods = append(pods, p)
 		}
 	}
@@ -69,17 +58,20 @@ func podsToEvict(cluster *fakes.Cluster, node, namespace string) (pods []kube.Po
 
 func TestDrain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster, _, c := newTestCluster(t, fakes.Layout{Masters: 1, Workers: 3})
-		cluster.Kubernetes().AddWorkload(newWorkload("web", 30, repeatString("ncn-w001", 30)...))
+		cluster, _, api := newTestCluster(t, fakes.Layout{Masters: 1, Workers: 3})
+		cluster.Kubernetes().AddWorkload(newWebOnFirstWorker(30))
 		require.Len(t, podsToEvict(cluster, "ncn-w001", "default"), 30)
-		p, err := kube.PredictDrain(t.Context(), c, "ncn-w001", testPodsPolicy)
+
+		p, err := kube.PredictDrain(t.Context(), api, "ncn-w001", testPodsPolicy)
 		require.NoError(t, err)
 		require.Empty(t, p.BlockedPods())
-		require.NoError(t, kube.Drain(t.Context(), c, "ncn-w001", kube.WithTimeout(time.Minute), testPodsPolicy))
+
+		require.NoError(t, kube.Drain(t.Context(), api, "ncn-w001", kube.WithTimeout(time.Minute), testPodsPolicy))
 		require.Empty(t, podsToEvict(cluster, "ncn-w001", "default"))
 		n, _ := cluster.Kubernetes().Node("ncn-w001")
 		require.True(t, n.Unschedulable)
-		require.NoError(t, kube.Uncordon(t.Context(), c, "ncn-w001"))
+
+		require.NoError(t, kube.Uncordon(t.Context(), api, "ncn-w001"))
 		n, _ = cluster.Kubernetes().Node("ncn-w001")
 		require.False(t, n.Unschedulable)
 	})
@@ -111,29 +103,33 @@ func (p *progressRecorder) recordProgress(now kube.Progress) {
 // A budget that never allows a disruption is named within one polling interval and at the deadline,
 // and the node is uncordoned.
 func TestDrainBlocked(t *testing.T) {
-	for name, budgets := range map[string][]kube.PodDisruptionBudget{
+	tests := map[string][]kube.PodDisruptionBudget{
 		"one budget": {{Meta: kube.Meta{Name: "keep"}, MinAvailable: "2"}},
 		"two budgets": {
 			{Meta: kube.Meta{Name: "keep"}, MinAvailable: "0"}, {Meta: kube.Meta{Name: "too"}, MinAvailable: "0"},
 		},
-	} {
+	}
+	for name, budgets := range tests {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				var told progressRecorder
+				var recorder progressRecorder
 				cluster := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 2})
-				c := startAPIServer(t, fakekube.Config{Cluster: cluster, OnEvent: told.recordRequest}).newClient(t)
-				k := cluster.Kubernetes()
-				k.AddWorkload(newWorkload("web", 2, "ncn-w001", "ncn-w002"))
+				server := startAPIServer(t, fakekube.Config{Cluster: cluster, OnEvent: recorder.recordRequest})
+				api := server.newClient(t)
+				kubernetes := cluster.Kubernetes()
+				kubernetes.AddWorkload(newWorkload("web", 2, "ncn-w001", "ncn-w002"))
 				for _, b := range budgets {
 					b.Selector = &kube.Selector{MatchLabels: map[string]string{"app": "web"}}
-					k.AddBudget(b)
+					kubernetes.AddBudget(b)
 				}
-				before := k.Pods()
-				node, _ := k.Node("ncn-w001")
+				before := kubernetes.Pods()
+				node, _ := kubernetes.Node("ncn-w001")
 				const poll, deadline = 4 * time.Second, 10 * time.Second
 				began := time.Now()
-				err := kube.Drain(t.Context(), c, "ncn-w001", kube.WithTimeout(deadline), testPodsPolicy,
-					kube.WithPollInterval(poll), kube.WithProgress(told.recordProgress))
+
+				err := kube.Drain(t.Context(), api, "ncn-w001", kube.WithTimeout(deadline), testPodsPolicy,
+					kube.WithPollInterval(poll), kube.WithProgress(recorder.recordProgress))
+
 				require.ErrorIs(t, err, lifecycle.Timeout)
 				require.Equal(t, deadline, time.Since(began))
 				pod := podsToEvict(cluster, "ncn-w001", "default")[0]
@@ -141,10 +137,11 @@ func TestDrainBlocked(t *testing.T) {
 				for _, b := range budgets {
 					require.ErrorContains(t, err, b.Name)
 				}
-				require.False(t, told.named.IsZero(), "the blocker was named")
-				require.Equal(t, poll, told.named.Sub(told.refused))
-				require.Empty(t, cmp.Diff(before, k.Pods()), "nothing else was changed")
-				n, _ := k.Node("ncn-w001")
+				require.False(t, recorder.named.IsZero(), "the blocker was named")
+				require.Equal(t, poll, recorder.named.Sub(recorder.refused))
+
+				require.Empty(t, cmp.Diff(before, kubernetes.Pods()), "nothing else was changed")
+				n, _ := kubernetes.Node("ncn-w001")
 				require.False(t, n.Unschedulable)
 				require.Empty(t, cmp.Diff(node.Taints, n.Taints))
 				require.Empty(t, cmp.Diff(node.Annotations, n.Annotations, cmpopts.EquateEmpty()))
@@ -161,24 +158,26 @@ func TestDrainOverARestart(t *testing.T) {
 		var once sync.Once
 		kill := make(chan struct{})
 		cluster := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 3, EvictTime: 50 * time.Millisecond})
-		s := startAPIServer(t, fakekube.Config{Cluster: cluster, OnEvent: func(e fakekube.Event) {
+		server := startAPIServer(t, fakekube.Config{Cluster: cluster, OnEvent: func(e fakekube.Event) {
 			seen.countRequest(e)
 			if e.Resource == "pods/eviction" && seen.evictions.Load() >= middle {
 				once.Do(func() { close(kill) })
 			}
 		}})
-		c := twoAtATime{s.newClient(t), kube.NewEvictionLimiter(2)}
-		cluster.Kubernetes().AddWorkload(newWorkload("web", pods, repeatString("ncn-w001", pods)...))
+		api := twoAtATime{server.newClient(t), kube.NewEvictionLimiter(2)}
+		cluster.Kubernetes().AddWorkload(newWebOnFirstWorker(pods))
+
 		drained := make(chan error, 1)
 		go func() {
-			drained <- kube.Drain(t.Context(), c, "ncn-w001", kube.WithTimeout(time.Minute), testPodsPolicy,
+			drained <- kube.Drain(t.Context(), api, "ncn-w001", kube.WithTimeout(time.Minute), testPodsPolicy,
 				kube.WithPollInterval(100*time.Millisecond))
 		}()
 		<-kill
-		s.killConnections()
+		server.killConnections()
 		require.NotEmpty(t, podsToEvict(cluster, "ncn-w001", "default"), "it was killed in the middle")
 		time.Sleep(300 * time.Millisecond) // it is down for a while
-		s.startListening()
+		server.startListening()
+
 		require.NoError(t, <-drained)
 		require.Empty(t, podsToEvict(cluster, "ncn-w001", "default"))
 		require.GreaterOrEqual(t, seen.watches.Load(), int32(2), "the watch continued with the new server")
@@ -188,12 +187,13 @@ func TestDrainOverARestart(t *testing.T) {
 // A watch that a restart has cut is Unavailable, and a new watch continues at the same version.
 func TestWatchOverARestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster, s, c := newTestCluster(t, fakes.Layout{Masters: 1, Workers: 1})
+		cluster, server, api := newTestCluster(t, fakes.Layout{Masters: 1, Workers: 1})
 		q := kube.PodQuery{Namespace: "default"}
-		l, err := c.Pods(t.Context(), q)
+		list, err := api.Pods(t.Context(), q)
 		require.NoError(t, err)
+
 		var seen []string
-		last := l.Version
+		last := list.Version
 		on := func(change kube.PodChange) error {
 			last = change.Pod.Version
 			if len(seen) == 1 && change.Pod.Name == seen[0] {
@@ -201,17 +201,19 @@ func TestWatchOverARestart(t *testing.T) {
 			}
 			seen = append(seen, change.Pod.Name)
 			if len(seen) == 1 {
-				s.killConnections()
+				server.killConnections()
 				return nil
 			}
 			return errors.New("enough")
 		}
+
 		cluster.Kubernetes().AddPod(kube.Pod{Meta: kube.Meta{Name: "a"}, Node: "ncn-w001"})
-		require.ErrorIs(t, c.WatchPods(t.Context(), q, last, on), lifecycle.Unavailable)
-		require.ErrorIs(t, c.WatchPods(t.Context(), q, last, on), lifecycle.Unavailable)
-		s.startListening()
+		require.ErrorIs(t, api.WatchPods(t.Context(), q, last, on), lifecycle.Unavailable)
+		require.ErrorIs(t, api.WatchPods(t.Context(), q, last, on), lifecycle.Unavailable)
+
+		server.startListening()
 		cluster.Kubernetes().AddPod(kube.Pod{Meta: kube.Meta{Name: "b"}, Node: "ncn-w001"})
-		require.EqualError(t, c.WatchPods(t.Context(), q, last, on), "enough")
+		require.EqualError(t, api.WatchPods(t.Context(), q, last, on), "enough")
 		require.Equal(t, []string{"a", "b"}, seen)
 	})
 }
@@ -219,19 +221,21 @@ func TestWatchOverARestart(t *testing.T) {
 // When the Node is deleted, the drain continues until its pods are gone.
 func TestDrainOfADeletedNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster, _, c := newTestCluster(t, fakes.Layout{Masters: 1, Workers: 2})
-		k := cluster.Kubernetes()
-		w := newWorkload("web", 5, repeatString("ncn-w001", 5)...)
-		w.StopTime = time.Second
-		k.AddWorkload(w)
+		cluster, _, api := newTestCluster(t, fakes.Layout{Masters: 1, Workers: 2})
+		kubernetes := cluster.Kubernetes()
+		web := newWebOnFirstWorker(5)
+		web.StopTime = time.Second
+		kubernetes.AddWorkload(web)
 		var once sync.Once
-		err := kube.Drain(t.Context(), c, "ncn-w001", kube.WithTimeout(time.Minute), testPodsPolicy,
+
+		err := kube.Drain(t.Context(), api, "ncn-w001", kube.WithTimeout(time.Minute), testPodsPolicy,
 			kube.WithPollInterval(100*time.Millisecond),
 			kube.WithProgress(func(p kube.Progress) {
 				if p.Evicting > 0 {
-					once.Do(func() { k.RemoveNode("ncn-w001") })
+					once.Do(func() { kubernetes.RemoveNode("ncn-w001") })
 				}
 			}))
+
 		require.NoError(t, err)
 		require.Empty(t, podsToEvict(cluster, "ncn-w001", "default"))
 	})
@@ -240,23 +244,26 @@ func TestDrainOfADeletedNode(t *testing.T) {
 // A pod with a finalizer is named as a blocker; the other pods are gone.
 func TestDrainHeldByAFinalizer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster, _, c := newTestCluster(t, fakes.Layout{Masters: 1, Workers: 2})
-		k := cluster.Kubernetes()
-		w := newWorkload("web", 3, repeatString("ncn-w001", 3)...)
-		w.Grace = time.Second
-		k.AddWorkload(w)
+		cluster, _, api := newTestCluster(t, fakes.Layout{Masters: 1, Workers: 2})
+		kubernetes := cluster.Kubernetes()
+		web := newWebOnFirstWorker(3)
+		web.Grace = time.Second
+		kubernetes.AddWorkload(web)
 		stuck := podsToEvict(cluster, "ncn-w001", "default")[0]
-		k.SetFinalizers(stuck.Ref(), "example.com/hold")
-		err := kube.Drain(t.Context(), c, "ncn-w001", kube.WithTimeout(10*time.Second), testPodsPolicy,
+		kubernetes.SetFinalizers(stuck.Ref(), "example.com/hold")
+
+		err := kube.Drain(t.Context(), api, "ncn-w001", kube.WithTimeout(10*time.Second), testPodsPolicy,
 			kube.WithPollInterval(100*time.Millisecond))
+
 		require.ErrorIs(t, err, lifecycle.Timeout)
 		require.ErrorContains(t, err, stuck.Name)
 		require.ErrorContains(t, err, "the pod is terminating")
 		left := podsToEvict(cluster, "ncn-w001", "default")
 		require.Len(t, left, 1)
 		require.Equal(t, stuck.UID, left[0].UID)
-		k.SetFinalizers(stuck.Ref())
-		require.NoError(t, kube.Drain(t.Context(), c, "ncn-w001", kube.WithTimeout(30*time.Second), testPodsPolicy,
+
+		kubernetes.SetFinalizers(stuck.Ref())
+		require.NoError(t, kube.Drain(t.Context(), api, "ncn-w001", kube.WithTimeout(30*time.Second), testPodsPolicy,
 			kube.WithPollInterval(100*time.Millisecond)))
 	})
 }
@@ -282,10 +289,12 @@ func TestDrainOf500Pods(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var seen requestCounter
 		cluster := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 3, EvictTime: 20 * time.Millisecond})
-		s := startAPIServer(t, fakekube.Config{Cluster: cluster, OnEvent: seen.countRequest})
-		cluster.Kubernetes().AddWorkload(newWorkload("web", 500, repeatString("ncn-w001", 500)...))
-		require.NoError(t, kube.Drain(t.Context(), s.newClient(t), "ncn-w001", kube.WithTimeout(time.Minute),
+		server := startAPIServer(t, fakekube.Config{Cluster: cluster, OnEvent: seen.countRequest})
+		cluster.Kubernetes().AddWorkload(newWebOnFirstWorker(500))
+
+		require.NoError(t, kube.Drain(t.Context(), server.newClient(t), "ncn-w001", kube.WithTimeout(time.Minute),
 			testPodsPolicy))
+
 		t.Logf("500 pods: %d evictions, %d lists, %d watches, %d other calls",
 			seen.evictions.Load(), seen.lists.Load(), seen.watches.Load(), seen.others.Load())
 		require.Empty(t, podsToEvict(cluster, "ncn-w001", "default"))
@@ -302,7 +311,7 @@ func TestDrainOfManyNodesAtOnce(t *testing.T) {
 		nodes := level.Size(50, 100, 1000)
 		var peak peakUsage
 		cluster := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: nodes})
-		c := startAPIServer(t, fakekube.Config{Cluster: cluster, OnEvent: peak.measure}).newClient(t)
+		api := startAPIServer(t, fakekube.Config{Cluster: cluster, OnEvent: peak.measure}).newClient(t)
 		var names []string
 		for i := range nodes {
 			names = append(names, fmt.Sprintf("ncn-w%03d", i+1))
@@ -320,20 +329,21 @@ func TestDrainOfManyNodesAtOnce(t *testing.T) {
 		var failed atomic.Int32
 		for _, name := range names {
 			drains.Go(func() {
-				err := kube.Drain(t.Context(), c, name, kube.WithTimeout(2*time.Minute), testPodsPolicy)
+				err := kube.Drain(t.Context(), api, name, kube.WithTimeout(2*time.Minute), testPodsPolicy)
 				if err != nil && failed.Add(1) == 1 {
 					t.Error(err)
 				}
 			})
 		}
 		drains.Wait()
+
 		peak.mu.Lock()
 		defer peak.mu.Unlock()
 		t.Logf("%d nodes: at most %d goroutines, %d MiB of heap (client and server)", nodes,
 			peak.goroutines, peak.heap>>20)
 		require.Zero(t, failed.Load())
 		const perEviction = 3 // the caller, its HTTP/2 stream, and the server's handler
-		require.Less(t, peak.goroutines, 8*nodes+perEviction*c.EvictionLimiter().Limit()+200)
+		require.Less(t, peak.goroutines, 8*nodes+perEviction*api.EvictionLimiter().Limit()+200)
 		require.Less(t, peak.heap>>20, uint64(1024))
 	})
 }
@@ -359,7 +369,7 @@ func (p *peakUsage) measure(fakekube.Event) {
 // they move a pod. The drain waits, names the webhook, and deletes nothing.
 func TestWebhookRefusesEviction(t *testing.T) {
 	const denied = `admission webhook "guard.example" denied the request: the operator moves this pod`
-	for name, tt := range map[string]struct {
+	tests := map[string]struct {
 		code    int
 		message string
 	}{
@@ -369,18 +379,21 @@ func TestWebhookRefusesEviction(t *testing.T) {
 		"denied, 429": {429, denied},
 		"denied, 500": {500, denied},
 		"unreachable": {500, `Internal error occurred: failed calling webhook "guard.example": EOF`},
-	} {
+	}
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				cluster := fakes.NewCluster(t, fakes.Layout{Workers: 3})
 				cluster.Kubernetes().AddWorkload(newWorkload("db", 1, "ncn-w001"))
 				api := fakekube.New(fakekube.Config{Cluster: cluster, Token: lifecycle.NewSecret("t0k3n")})
 				defer api.Close()
+
 				var tries atomic.Int32
 				var named atomic.Bool
+				refusesEviction := func() bool { return tries.Add(1) <= 5 || !named.Load() }
 				server := startMemoryServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 					assert.NotEqual(t, http.MethodDelete, r.Method)
-					if strings.HasSuffix(r.URL.Path, "/eviction") && (tries.Add(1) <= 5 || !named.Load()) {
+					if strings.HasSuffix(r.URL.Path, "/eviction") && refusesEviction() {
 						statusHandler(tt.code, "", tt.message, nil)(w, r)
 						return
 					}
@@ -393,6 +406,7 @@ func TestWebhookRefusesEviction(t *testing.T) {
 					Default:    kube.Rule{Action: kube.Skip},
 					Namespaces: map[string]kube.Rule{"default": {Action: kube.Delete, Reason: "test"}},
 				}
+
 				require.NoError(t, kube.Drain(t.Context(), s.newClient(t), "ncn-w001", kube.WithPolicy(policy),
 					kube.WithPollInterval(10*time.Millisecond), kube.WithTimeout(time.Minute),
 					kube.WithProgress(func(p kube.Progress) {
@@ -400,6 +414,7 @@ func TestWebhookRefusesEviction(t *testing.T) {
 							named.Store(true)
 						}
 					})))
+
 				require.Greater(t, tries.Load(), int32(5))
 				require.Empty(t, podsToEvict(cluster, "ncn-w001", "default"))
 			})

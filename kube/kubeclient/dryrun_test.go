@@ -1,6 +1,7 @@
 package kubeclient_test
 
 import (
+	"fmt"
 	"net/http"
 	"testing"
 	"testing/synctest"
@@ -13,7 +14,7 @@ import (
 
 func TestAdmissionAnswersToADryRun(t *testing.T) {
 	const webhook = `admission webhook "guard.example" `
-	for _, tt := range []struct {
+	tests := []struct {
 		code    int
 		message string
 		want    error
@@ -25,17 +26,22 @@ func TestAdmissionAnswersToADryRun(t *testing.T) {
 		{http.StatusUnprocessableEntity, "ValidatingAdmissionPolicy 'guard' denied request", lifecycle.Denied},
 		{http.StatusInternalServerError, `failed calling webhook "guard.example": EOF`, lifecycle.Timeout},
 		{http.StatusBadGateway, "no backend", lifecycle.Timeout},
-	} {
-		synctest.Test(t, func(t *testing.T) {
-			mux := http.NewServeMux()
-			mux.Handle("POST /", statusHandler(tt.code, "", tt.message, nil))
-			mux.Handle("GET /", statusHandler(http.StatusNotFound, "NotFound", `nodes "n1" not found`, nil))
-			server := startMemoryServer(mux, overHTTP2)
-			defer server.Close()
-			var s apiServer
-			s.server.Store(server)
-			err := kube.CheckMayReplaceNode(t.Context(), s.newClient(t), kube.NodeSnapshot{Node: "n1"})
-			require.ErrorIs(t, err, tt.want, "%d %s", tt.code, tt.message)
+	}
+	for _, tt := range tests {
+		t.Run(fmt.Sprint(tt.code, " ", tt.message), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				mux := http.NewServeMux()
+				mux.Handle("POST /", statusHandler(tt.code, "", tt.message, nil))
+				mux.Handle("GET /", statusHandler(http.StatusNotFound, "NotFound", `nodes "n1" not found`, nil))
+				server := startMemoryServer(mux, overHTTP2)
+				defer server.Close()
+				var s apiServer
+				s.server.Store(server)
+
+				err := kube.CheckMayReplaceNode(t.Context(), s.newClient(t), kube.NodeSnapshot{Node: "n1"})
+
+				require.ErrorIs(t, err, tt.want)
+			})
 		})
 	}
 }

@@ -14,50 +14,42 @@ import (
 // Kubernetes 1.20, which CSM 1.2 has, knows neither evictions nor disruption budgets of policy/v1.
 // The refusal is recorded from 1.20.3; internal/test/itest runs the whole suite on that server.
 func TestKubernetesBeforeV1Policies(t *testing.T) {
-	var asked []string
+	const (
+		resourceList = `{"kind":"APIResourceList","groupVersion":"v1",` +
+			`"resources":[{"name":"pods/eviction","group":"policy","version":"v1beta1","kind":"Eviction"}]}`
+		budgetList = `{"kind":"PodDisruptionBudgetList","apiVersion":"policy/v1beta1","metadata":{},` +
+			`"items":[{"metadata":{"name":"none"},"spec":{"selector":{}}}]}`
+		refusal = `{"kind":"Status","apiVersion":"v1","status":"Failure","reason":"BadRequest","code":400,` +
+			`"message":"Eviction in version \"v1\" cannot be handled as a Eviction: no kind \"Eviction\" is ` +
+			`registered for version \"policy/v1\" in scheme \"k8s.io/kubernetes/pkg/api/legacyscheme/scheme.go:30\""}`
+	)
+	var requests []string
 	_, cfg := startTestServer(t, func(w http.ResponseWriter, r *http.Request) {
 		var body struct{ APIVersion string }
 		_ = json.NewDecoder(r.Body).Decode(&body)
-		asked = append(asked, r.Method+" "+r.URL.Path+" "+body.APIVersion)
+		requests = append(requests, r.Method+" "+r.URL.Path+" "+body.APIVersion)
+
 		switch {
 		case r.URL.Path == "/api/v1":
-			textHandler(
-				200,
-				`{"kind":"APIResourceList","groupVersion":"v1","resources":[{"name":"pods/eviction","group":"policy","version":"v1beta1","kind":"Eviction"}]}`,
-			)(
-				w,
-				r,
-			)
+			textHandler(200, resourceList)(w, r)
 		case r.URL.Path == "/apis/policy/v1beta1/poddisruptionbudgets":
-			textHandler(
-				200,
-				`{"kind":"PodDisruptionBudgetList","apiVersion":"policy/v1beta1","metadata":{},"items":[{"metadata":{"name":"none"},"spec":{"selector":{}}}]}`,
-			)(
-				w,
-				r,
-			)
+			textHandler(200, budgetList)(w, r)
 		case r.Method == http.MethodGet:
 			textHandler(404, "404 page not found\n")(w, r)
 		case body.APIVersion == "policy/v1beta1":
 			textHandler(201, `{"kind":"Status","apiVersion":"v1","status":"Success"}`)(w, r)
 		default:
-			textHandler(
-				400,
-				`{"kind":"Status","apiVersion":"v1","status":"Failure","reason":"BadRequest","code":400,"message":"Eviction in version \"v1\" cannot be`+
-					` handled as a Eviction: no kind \"Eviction\" is registered for version \"policy/v1\" in scheme \"k8s.io/kubernetes/pkg/api/legacyscheme/scheme.go:30\""}`,
-			)(
-				w,
-				r,
-			)
+			textHandler(400, refusal)(w, r)
 		}
 	})
-	c := kubeclient.NewFromConfig(cfg)
-	require.NoError(t, c.Evict(t.Context(), webPodRef, nil))
-	require.NoError(t, c.Evict(t.Context(), webPodRef, nil))
-	const eviction = "POST /api/v1/namespaces/default/pods/web-0/eviction policy/"
-	require.Equal(t, []string{eviction + "v1", "GET /api/v1 ", eviction + "v1beta1", eviction + "v1beta1"}, asked)
+	api := kubeclient.NewFromConfig(cfg)
 
-	budgets, err := c.Budgets(t.Context(), "")
+	require.NoError(t, api.Evict(t.Context(), webPodRef, nil))
+	require.NoError(t, api.Evict(t.Context(), webPodRef, nil))
+	const eviction = "POST /api/v1/namespaces/default/pods/web-0/eviction policy/"
+	require.Equal(t, []string{eviction + "v1", "GET /api/v1 ", eviction + "v1beta1", eviction + "v1beta1"}, requests)
+
+	budgets, err := api.Budgets(t.Context(), "")
 	require.NoError(t, err)
 	require.Equal(t, []kube.PodDisruptionBudget{{Meta: kube.Meta{Name: "none"}}}, budgets,
 		"an empty selector of v1beta1 selects nothing")

@@ -19,13 +19,15 @@ func FuzzPodChange(f *testing.F) {
 	f.Add("ERROR", `{"kind":"Status","code":410}`)
 	f.Add("ERROR", `[]`)
 	f.Add("", `null`)
+
 	f.Fuzz(func(t *testing.T, event, object string) {
 		change, ok, err := kubeclient.PodChange(event, json.RawMessage(object))
+
 		if ok && err != nil {
 			t.Fatalf("a change and an error: %v", err)
 		}
 		if !ok && err == nil && event != "BOOKMARK" {
-			t.Fatalf("event %q is passed over", event)
+			t.Fatalf("event %q was ignored", event)
 		}
 		if ok && change.Deleted != (event == "DELETED") {
 			t.Fatalf("event %q: deleted %v", event, change.Deleted)
@@ -39,10 +41,11 @@ func FuzzDecode(f *testing.F) {
 	f.Add(`{"kind":"Node","metadata":[]}`)
 	f.Add(`<html>`)
 	f.Add(`{"kind":""}`)
+
 	f.Fuzz(func(t *testing.T, response string) {
 		var n corev1.Node
 		if err := kubeclient.Decode([]byte(response), &n); err == nil && n.Kind == "" {
-			t.Fatal("a response without a kind was taken")
+			t.Fatal("a response without a kind was accepted")
 		}
 	})
 }
@@ -53,11 +56,13 @@ func FuzzPath(f *testing.F) {
 	f.Add("acid.zalan.do", "v1", "", "postgresqls", "")
 	f.Add("..", "v1", "..", "secrets", "../../x")
 	f.Add("", "v1", "a%2fb", "pods", "?x")
+
 	f.Fuzz(func(t *testing.T, group, version, namespace, resource, name string) {
 		p, err := kubeclient.Path(group, version, namespace, resource, name)
 		if err != nil {
 			return
 		}
+
 		want := []string{"", "api", version}
 		if group != "" {
 			want = []string{"", "apis", group, version}

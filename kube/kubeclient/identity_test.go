@@ -41,14 +41,14 @@ func TestClientConnectsOnlyToTheClusterThatPassedTheCheck(t *testing.T) {
 		}
 		return nil
 	}
-	c := kubeclient.NewFromConfig(kubeclient.Config{Kubeconfig: file, CheckIdentity: check})
+	api := kubeclient.NewFromConfig(kubeclient.Config{Kubeconfig: file, CheckIdentity: check})
 
 	pointAt(other.URL)
-	require.ErrorIs(t, read(t.Context(), c), lifecycle.Invalid)
+	require.ErrorIs(t, getNode(t.Context(), api), lifecycle.Invalid)
 	pointAt(own.URL)
-	require.NoError(t, read(t.Context(), c))
+	require.NoError(t, getNode(t.Context(), api))
 	pointAt(other.URL)
-	require.NoError(t, read(t.Context(), c))
+	require.NoError(t, getNode(t.Context(), api))
 
 	require.Zero(t, requestsToOther.Load())
 }
@@ -56,7 +56,8 @@ func TestClientConnectsOnlyToTheClusterThatPassedTheCheck(t *testing.T) {
 // InCluster, too, names its CA by a file.
 func TestIdentityHasTheCAFingerprintAndNoPassword(t *testing.T) {
 	srv, _ := startCountingServer(t)
-	ca, file := srv.Certificate(), filepath.Join(t.TempDir(), "ca.crt")
+	ca := srv.Certificate()
+	file := filepath.Join(t.TempDir(), "ca.crt")
 	require.NoError(t, os.WriteFile(file, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: ca.Raw}), 0o600))
 
 	id, err := kubeclient.ReadIdentity(kubeclient.Config{

@@ -71,6 +71,4 @@ func newTestTransport(t *testing.T) *http.Transport {
 
 var webPodRef = kube.PodRef{Namespace: "default", Name: "web-0", UID: "u-1"}
 
-func ptrTo[T any](v T) *T { return &v }
-
-var zeroGrace = ptrTo(time.Duration(0))
+var zeroGrace = new(time.Duration(0))

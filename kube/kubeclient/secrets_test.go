@@ -1,6 +1,7 @@
 package kubeclient_test
 
 import (
+	"fmt"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -11,39 +12,42 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// SecretCredentials need only the right to get the single Secrets, which the cluster role does not
-// include, and use a rotated password at once.
+// SecretCredentials need only permission to get their own Secrets, which the ClusterRole does not
+// grant. A rotated password takes effect at once.
 func TestSecretCredentials(t *testing.T) {
-	for _, r := range append(rolePermissions(t, 0), rolePermissions(t, 1)...) {
+	for _, r := range append(rolePermissions(t, clusterWideRole), rolePermissions(t, postgresRole)...) {
 		require.NotContains(t, r, "secrets")
 	}
+
 	cluster := fakes.NewCluster(t, fakes.Layout{Masters: 1})
-	put := func(namespace, password string) {
+	setSecret := func(namespace, password string) {
 		t.Helper()
-		require.NoError(t, cluster.Kubernetes().SetObject(
-			kube.Object{JSON: []byte(`{"apiVersion":"v1","kind":"Secret","type":"Opaque",` +
-				`"metadata":{"name":"login","namespace":"` + namespace +
-				`"},"data":{"username":"cm9vdA==","password":"` +
-				password + `"}}`)}))
+		secret := fmt.Appendf(nil, `{"apiVersion":"v1","kind":"Secret","type":"Opaque",`+
+			`"metadata":{"name":"login","namespace":%q},"data":{"username":"cm9vdA==","password":%q}}`,
+			namespace, password)
+		require.NoError(t, cluster.Kubernetes().SetObject(kube.Object{JSON: secret}))
 	}
-	s := startAPIServer(t,
+	server := startAPIServer(t,
 		fakekube.Config{Cluster: cluster, Allow: func(verb, group, resource, subresource, namespace string) bool {
 			return verb == "get" && group == "" && resource == "secrets" && subresource == "" && namespace == "default"
 		}})
-	creds := kube.NewSecretCredentials(s.newClient(t), map[string]kube.SecretRef{
+	creds := kube.NewSecretCredentials(server.newClient(t), map[string]kube.SecretRef{
 		"ours":   {Namespace: "default", Name: "login"},
 		"absent": {Namespace: "default", Name: "none"},
 		"theirs": {Namespace: "vault", Name: "login"},
 	})
-	put("vault", "Y2FuYXJ5")
+	setSecret("vault", "Y2FuYXJ5") // "canary" in base64
+
 	for password, want := range map[string]string{"b25l": "one", "dHdv": "two"} {
-		put("default", password)
+		setSecret("default", password)
 		cred, err := creds.Credential(t.Context(), "ours")
 		require.NoError(t, err)
 		require.Equal(t, lifecycle.Credential{Username: "root", Password: lifecycle.NewSecret(want)}, cred)
 	}
+
 	_, err := creds.Credential(t.Context(), "absent")
 	require.ErrorIs(t, err, lifecycle.NotFound)
+
 	_, err = creds.Credential(t.Context(), "theirs")
 	require.ErrorIs(t, err, lifecycle.Denied)
 	require.ErrorContains(t, err, "with a Role in its namespace")
