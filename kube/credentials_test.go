@@ -42,18 +42,19 @@ func TestSecretCredentials(t *testing.T) {
 	both := map[string]string{
 		"client-id": "admin-client", "client-secret": "canary\n", "username": "root", "password": "canary2",
 	}
-	holds := func(text string) objectsFunc {
+	returning := func(text string) objectsFunc {
 		return func(kube.ObjectQuery) ([]kube.Object, error) {
 			return []kube.Object{{Meta: meta, JSON: []byte(text)}}, nil
 		}
 	}
-	fails := func(kind lifecycle.Kind) objectsFunc {
+	failingWith := func(kind lifecycle.Kind) objectsFunc {
 		return func(kube.ObjectQuery) ([]kube.Object, error) {
 			return nil, kind.Errorf("no")
 		}
 	}
 	good := string(secretJSON(both))
-	for _, tt := range []struct {
+
+	tests := []struct {
 		name   string
 		api    kube.Objects
 		ref    kube.SecretRef
@@ -61,78 +62,81 @@ func TestSecretCredentials(t *testing.T) {
 		user   string
 		secret string
 	}{
-		{name: "as they are", api: holds(good), ref: adminClient, user: "admin-client", secret: "canary\n"},
+		{name: "not trimmed", api: returning(good), ref: adminClient, user: "admin-client", secret: "canary\n"},
 		{
-			name: "the usual keys", api: holds(good),
+			name: "default keys", api: returning(good),
 			ref: kube.SecretRef{Namespace: "default", Name: "admin-client-auth"}, user: "root", secret: "canary2",
 		},
 		{
-			name: "a name of its own", api: holds(good), ref: kube.SecretRef{
+			name: "fixed user name", api: returning(good), ref: kube.SecretRef{
 				Namespace: "default", Name: "admin-client-auth", User: "me", Username: "absent",
 			}, user: "me", secret: "canary2",
 		},
 		{
-			name: "no such password", api: holds(good), ref: kube.SecretRef{
+			name: "no such password", api: returning(good), ref: kube.SecretRef{
 				Namespace: "default", Name: "admin-client-auth", Password: "absent",
 			}, kind: lifecycle.NotFound,
 		},
 		{
-			name: "no such user", api: holds(good), ref: kube.SecretRef{
+			name: "no such user", api: returning(good), ref: kube.SecretRef{
 				Namespace: "default", Name: "admin-client-auth", Username: "absent",
 			}, kind: lifecycle.NotFound,
 		},
 		{
 			name: "an empty password",
-			api:  holds(string(secretJSON(map[string]string{"username": "canary", "password": ""}))),
+			api:  returning(string(secretJSON(map[string]string{"username": "canary", "password": ""}))),
 			ref:  kube.SecretRef{Namespace: "default", Name: "admin-client-auth"}, kind: lifecycle.NotFound,
 		},
 		{
-			name: "no data", api: holds(`{"kind":"Secret","stringData":{"client-id":"canary"}}`), ref: adminClient,
+			name: "no data", api: returning(`{"kind":"Secret","stringData":{"client-id":"canary"}}`), ref: adminClient,
 			kind: lifecycle.NotFound,
 		},
 		{
-			name: "not base64", api: holds(`{"data":{"client-id":"canary-!","client-secret":"canary"}}`),
+			name: "not base64", api: returning(`{"data":{"client-id":"canary-!","client-secret":"canary"}}`),
 			ref: adminClient, kind: lifecycle.Invalid,
 		},
 		{
-			name: "a number", api: holds(`{"data":{"client-id":7777,"client-secret":"canary"}}`), ref: adminClient,
+			name: "a number", api: returning(`{"data":{"client-id":7777,"client-secret":"canary"}}`), ref: adminClient,
 			kind: lifecycle.Invalid,
 		},
-		{name: "a list", api: holds(`{"data":["canary"]}`), ref: adminClient, kind: lifecycle.Invalid},
-		{name: "no JSON", api: holds(`canary`), ref: adminClient, kind: lifecycle.Invalid},
-		{name: "not there", api: fails(lifecycle.NotFound), ref: adminClient, kind: lifecycle.NotFound},
-		{name: "not for us", api: fails(lifecycle.Denied), ref: adminClient, kind: lifecycle.Denied},
-		{name: "away", api: fails(lifecycle.Unavailable), ref: adminClient, kind: lifecycle.Unavailable},
+		{name: "a list", api: returning(`{"data":["canary"]}`), ref: adminClient, kind: lifecycle.Invalid},
+		{name: "no JSON", api: returning(`canary`), ref: adminClient, kind: lifecycle.Invalid},
+		{name: "not found", api: failingWith(lifecycle.NotFound), ref: adminClient, kind: lifecycle.NotFound},
+		{name: "denied", api: failingWith(lifecycle.Denied), ref: adminClient, kind: lifecycle.Denied},
+		{name: "unavailable", api: failingWith(lifecycle.Unavailable), ref: adminClient, kind: lifecycle.Unavailable},
 		{
-			name: "nothing", api: objectsFunc(func(kube.ObjectQuery) ([]kube.Object, error) { return nil, nil }),
+			name: "empty response", api: objectsFunc(func(kube.ObjectQuery) ([]kube.Object, error) { return nil, nil }),
 			ref: adminClient, kind: lifecycle.Internal,
 		},
 		{
-			name: "another", api: holds(good), ref: kube.SecretRef{Namespace: "default", Name: "other"},
+			name: "wrong name", api: returning(good), ref: kube.SecretRef{Namespace: "default", Name: "other"},
 			kind: lifecycle.Internal,
 		},
 		{
-			name: "one of another namespace", api: holds(good),
+			name: "wrong namespace", api: returning(good),
 			ref: kube.SecretRef{Namespace: "other", Name: "admin-client-auth"}, kind: lifecycle.Internal,
 		},
-		{name: "two", api: objectsFunc(func(kube.ObjectQuery) ([]kube.Object, error) {
+		{name: "two Secrets", api: objectsFunc(func(kube.ObjectQuery) ([]kube.Object, error) {
 			return []kube.Object{{Meta: meta, JSON: []byte(good)}, {Meta: meta, JSON: []byte(good)}}, nil
 		}), ref: adminClient, kind: lifecycle.Internal},
 		{
-			name: "no name: not all of them", api: holds(good), ref: kube.SecretRef{Namespace: "default"},
+			name: "no name", api: returning(good), ref: kube.SecretRef{Namespace: "default"},
 			kind: lifecycle.Invalid,
 		},
 		{
-			name: "no namespace", api: holds(good), ref: kube.SecretRef{Name: "admin-client-auth"},
+			name: "no namespace", api: returning(good), ref: kube.SecretRef{Name: "admin-client-auth"},
 			kind: lifecycle.Invalid,
 		},
 		{name: "no API", ref: adminClient, kind: lifecycle.Invalid},
-	} {
+	}
+	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			refs := map[string]kube.SecretRef{"admin-client": tt.ref}
 			creds := kube.NewSecretCredentials(tt.api, refs)
-			delete(refs, "admin-client") // the caller's map is its own
+			delete(refs, "admin-client") // NewSecretCredentials has copied the map
+
 			cred, err := creds.Credential(t.Context(), "admin-client")
+
 			require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
 			require.Equal(t, tt.user, cred.Username)
 			require.Equal(t, tt.secret, cred.Password.Reveal())
@@ -142,19 +146,24 @@ func TestSecretCredentials(t *testing.T) {
 			}
 		})
 	}
-	var asked []kube.ObjectQuery
-	creds := kube.NewSecretCredentials(objectsFunc(func(q kube.ObjectQuery) ([]kube.Object, error) {
-		asked = append(asked, q)
-		return holds(good)(q)
-	}), map[string]kube.SecretRef{"admin-client": adminClient})
-	_, err := creds.Credential(t.Context(), "bmc/x3000c0s7b0")
-	require.ErrorIs(t, err, lifecycle.NotFound)
-	require.Empty(t, asked)
-	_, err = creds.Credential(t.Context(), "admin-client")
-	require.NoError(t, err)
-	require.Empty(t, cmp.Diff([]kube.ObjectQuery{
-		{Version: "v1", Resource: "secrets", Namespace: "default", Name: "admin-client-auth"},
-	}, asked))
+
+	t.Run("reads only the requested Secret", func(t *testing.T) {
+		var queries []kube.ObjectQuery
+		creds := kube.NewSecretCredentials(objectsFunc(func(q kube.ObjectQuery) ([]kube.Object, error) {
+			queries = append(queries, q)
+			return returning(good)(q)
+		}), map[string]kube.SecretRef{"admin-client": adminClient})
+
+		_, err := creds.Credential(t.Context(), "bmc/x3000c0s7b0")
+		require.ErrorIs(t, err, lifecycle.NotFound)
+		require.Empty(t, queries)
+
+		_, err = creds.Credential(t.Context(), "admin-client")
+		require.NoError(t, err)
+		require.Empty(t, cmp.Diff([]kube.ObjectQuery{
+			{Version: "v1", Resource: "secrets", Namespace: "default", Name: "admin-client-auth"},
+		}, queries))
+	})
 }
 
 // For any response of the API, Credential returns an error, or a password from the response.
@@ -166,7 +175,9 @@ func FuzzSecretCredentials(f *testing.F) {
 		creds := kube.NewSecretCredentials(objectsFunc(func(kube.ObjectQuery) ([]kube.Object, error) {
 			return []kube.Object{{Meta: kube.Meta{Namespace: "default", Name: "admin-client-auth"}, JSON: text}}, nil
 		}), map[string]kube.SecretRef{"admin-client": adminClient})
+
 		cred, err := creds.Credential(t.Context(), "admin-client")
+
 		if err != nil {
 			require.Contains(t, []lifecycle.Kind{lifecycle.Invalid, lifecycle.NotFound}, lifecycle.KindOf(err))
 			require.Zero(t, cred)

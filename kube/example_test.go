@@ -51,8 +51,8 @@ func ExampleStuckError() {
 	}
 	err := kube.Drain(ctx, api, "ncn-w001", kube.WithProgress(giveUpIfOnlyBlockersAreLeft),
 		kube.WithPollInterval(10*time.Millisecond))
-	stuck := (*kube.StuckError)(nil)
-	if errors.As(err, &stuck) {
+
+	if stuck, ok := errors.AsType[*kube.StuckError](err); ok {
 		for _, b := range stuck.Blockers {
 			fmt.Printf("%s (%s) is blocked:\n%s\n", b.Pod, b.Owner, b.Budgets[0])
 		}
@@ -153,10 +153,12 @@ func ExampleAwaitAndRestoreNode() {
 	if err := kube.RemoveNode(ctx, api, snapshot); err != nil {
 		log.Fatal(err)
 	}
+
 	cluster.Machine("ncn-w001").Reboot() // simulates the rebuild: the kubelet registers again
 	if err := kube.AwaitAndRestoreNode(ctx, api, snapshot, kube.WithPollInterval(10*time.Millisecond)); err != nil {
 		log.Fatal(err)
 	}
+
 	node, _ := api.Node(ctx, "ncn-w001")
 	fmt.Println(node.Labels["rack"])
 	// Output: x3000

@@ -13,15 +13,20 @@ import (
 
 // newBlockedNode has a web pod, and a database pod whose budget never allows a disruption.
 func newBlockedNode() *stubAPI {
-	c := newStubAPI().addPods(newWebPods(1)...).addPods(newTestPod("shop/db-0", "StatefulSet/db"))
-	c.budgets = []kube.PodDisruptionBudget{newTestBudget("db", "db", 0, 3, 3, 3)}
-	return c
+	api := newStubAPI().addPods(newWebPods(1)...).addPods(newTestPod("shop/db-0", "StatefulSet/db"))
+	api.budgets = []kube.PodDisruptionBudget{
+		newTestBudget("db", "db", budgetCounts{healthy: 3, desired: 3, expected: 3}),
+	}
+	return api
 }
 
-func ownBudget(c *stubAPI)     { c.budgets[0].Owners = []kube.Owner{{Kind: "CephCluster"}} }
-func exhaustBudget(c *stubAPI) { c.budgets[0] = newTestBudget("db", "db", 0, 2, 2, 3) }
+// giveBudgetAnOwner makes an operator responsible for the budget, so that it may be relaxed later.
+func giveBudgetAnOwner(api *stubAPI) { api.budgets[0].Owners = []kube.Owner{{Kind: "CephCluster"}} }
 
-func (a *stubAPI) changeAfter(d time.Duration, f func()) { time.AfterFunc(d, func() { a.withLock(f) }) }
+// exhaustBudget makes the budget block only because one of its pods is unhealthy.
+func exhaustBudget(api *stubAPI) {
+	api.budgets[0] = newTestBudget("db", "db", budgetCounts{healthy: 2, desired: 2, expected: 3})
+}
 
 func (a *stubAPI) liftBudgetsAtEvictionOf(name string) {
 	a.onEvict = func(p *kube.Pod) bool {
@@ -33,85 +38,102 @@ func (a *stubAPI) liftBudgetsAtEvictionOf(name string) {
 }
 
 func TestHeldDrainLeavesAllPods(t *testing.T) {
-	unreadable := func(c *stubAPI) {
-		c.before = func(verb, _ string) error {
-			if verb == "budgets" {
-				return lifecycle.Unavailable
-			}
-			return nil
-		}
-	}
-	for name, row := range map[string]struct {
+	unreadable := func(api *stubAPI) { api.before = failOnVerb("budgets", lifecycle.Unavailable) }
+	tests := map[string]struct {
 		change       func(*stubAPI)
 		limit, takes time.Duration
 		want         lifecycle.Kind
 		reason       string
 	}{
-		"never allows":  {func(*stubAPI) {}, time.Hour, 2 * time.Minute, lifecycle.Precondition, "Budget shop/db"},
-		"a short limit": {func(*stubAPI) {}, time.Minute, time.Minute, lifecycle.Precondition, "Budget shop/db"},
-		"owned":         {ownBudget, time.Hour, time.Hour, lifecycle.Timeout, "Budget shop/db"},
-		"exhausted":     {exhaustBudget, time.Hour, time.Hour, lifecycle.Timeout, "Budget shop/db"},
-		"unreadable":    {unreadable, time.Hour, time.Hour, lifecycle.Timeout, "cannot read"},
-	} {
+		"never allows": {
+			change: func(*stubAPI) {}, limit: time.Hour,
+			takes: 2 * time.Minute, want: lifecycle.Precondition, reason: "Budget shop/db",
+		},
+		"a short limit": {
+			change: func(*stubAPI) {}, limit: time.Minute,
+			takes: time.Minute, want: lifecycle.Precondition, reason: "Budget shop/db",
+		},
+		"owned": {
+			change: giveBudgetAnOwner, limit: time.Hour,
+			takes: time.Hour, want: lifecycle.Timeout, reason: "Budget shop/db",
+		},
+		"exhausted": {
+			change: exhaustBudget, limit: time.Hour,
+			takes: time.Hour, want: lifecycle.Timeout, reason: "Budget shop/db",
+		},
+		"unreadable": {
+			change: unreadable, limit: time.Hour,
+			takes: time.Hour, want: lifecycle.Timeout, reason: "cannot read",
+		},
+	}
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			runInSynctest(t, func(t *testing.T) {
-				c, began := newBlockedNode(), time.Now()
-				row.change(c)
-				isNamed := false
-				err := kube.Drain(t.Context(), c, here, kube.HoldWhileBlocked(), kube.WithTimeout(row.limit),
+				api := newBlockedNode()
+				began := time.Now()
+				tt.change(api)
+				isReported := false
+
+				err := kube.Drain(t.Context(), api, testNode, kube.HoldWhileBlocked(), kube.WithTimeout(tt.limit),
 					kube.WithProgress(func(p kube.Progress) {
 						isEarly := time.Since(began) < 5*time.Second
-						isNamed = isNamed || isEarly && strings.Contains(p.String(), row.reason)
+						if isEarly && strings.Contains(p.String(), tt.reason) {
+							isReported = true
+						}
 					}))
-				require.Contains(t, assertStuckError(t, err, row.want).Blockers[0].Reason, row.reason)
-				require.True(t, isNamed)
-				require.Equal(t, row.takes, time.Since(began))
-				require.Len(t, c.remainingPodNames(), 2)
-				assertCordoned(t, c, false)
+
+				require.Contains(t, assertStuckError(t, err, tt.want).Blockers[0].Reason, tt.reason)
+				require.True(t, isReported)
+				require.Equal(t, tt.takes, time.Since(began))
+				require.Len(t, api.remainingPodNames(), 2)
+				assertUncordoned(t, api)
 			})
 		})
 	}
 }
 
 func TestHeldDrainEmptiesAHealthyNode(t *testing.T) {
-	for name, change := range map[string]func(*stubAPI){
-		"Longhorn waits for the other pods": func(c *stubAPI) {
-			c.pods["shop/db-0"].Owners[0].APIVersion = "longhorn.io/v1beta2"
-			c.liftBudgetsAtEvictionOf("web-000")
+	tests := map[string]func(*stubAPI){
+		"Longhorn waits for the other pods": func(api *stubAPI) {
+			api.pods["shop/db-0"].Owners[0].APIVersion = "longhorn.io/v1beta2"
+			api.liftBudgetsAtEvictionOf("web-000")
 		},
-		"Strimzi waits for an eviction": func(c *stubAPI) {
-			ownBudget(c)
-			c.liftBudgetsAtEvictionOf("db-0")
+		"Strimzi waits for an eviction": func(api *stubAPI) {
+			giveBudgetAnOwner(api)
+			api.liftBudgetsAtEvictionOf("db-0")
 		},
-		"Rook waits for Ceph": func(c *stubAPI) {
-			ownBudget(c)
-			c.changeAfter(10*time.Minute, func() { c.budgets = nil })
+		"Rook waits for Ceph": func(api *stubAPI) {
+			giveBudgetAnOwner(api)
+			api.changeAfter(10*time.Minute, func() { api.budgets = nil })
 		},
-		"Zalando moves a leader slowly": func(c *stubAPI) {
-			c.pods["shop/db-0"].Labels["spilo-role"] = "master"
-			c.budgets[0].Selector.MatchLabels["spilo-role"] = "master"
-			c.changeAfter(5*time.Minute, func() { c.removePod(c.pods["shop/db-0"]) })
+		"Zalando moves a leader slowly": func(api *stubAPI) {
+			api.pods["shop/db-0"].Labels["spilo-role"] = "master"
+			api.budgets[0].Selector.MatchLabels["spilo-role"] = "master"
+			api.changeAfter(5*time.Minute, func() { api.removePod(api.pods["shop/db-0"]) })
 		},
-		"an unknown operator reacts to the cordon": func(c *stubAPI) {
-			c.changeAfter(time.Minute, func() { c.budgets = nil })
+		"an unknown operator reacts to the cordon": func(api *stubAPI) {
+			api.changeAfter(time.Minute, func() { api.budgets = nil })
 		},
-		"a replica recovers on another node": func(c *stubAPI) {
-			exhaustBudget(c)
-			c.addPods(newTestPod("shop/db-1", "StatefulSet/db", func(p *kube.Pod) { p.Conditions = nil }))
-			c.liftBudgetsAtEvictionOf("db-1")
+		"a replica recovers on another node": func(api *stubAPI) {
+			exhaustBudget(api)
+			api.addPods(newTestPod("shop/db-1", "StatefulSet/db", func(p *kube.Pod) { p.Conditions = nil }))
+			api.liftBudgetsAtEvictionOf("db-1")
 		},
-		"parallel drains use each disruption first": func(c *stubAPI) {
-			exhaustBudget(c)
-			c.changeAfter(time.Minute, func() { c.budgets[0].Version = "2" })
-			c.liftBudgetsAtEvictionOf("web-000")
+		"parallel drains use each disruption first": func(api *stubAPI) {
+			exhaustBudget(api)
+			api.changeAfter(time.Minute, func() { api.budgets[0].Version = "2" })
+			api.liftBudgetsAtEvictionOf("web-000")
 		},
-	} {
+	}
+	for name, change := range tests {
 		t.Run(name, func(t *testing.T) {
 			runInSynctest(t, func(t *testing.T) {
-				c := newBlockedNode()
-				change(c)
-				require.NoError(t, kube.Drain(t.Context(), c, here, kube.HoldWhileBlocked()))
-				require.Empty(t, c.remainingPodNames())
+				api := newBlockedNode()
+				change(api)
+
+				require.NoError(t, kube.Drain(t.Context(), api, testNode, kube.HoldWhileBlocked()))
+
+				require.Empty(t, api.remainingPodNames())
 			})
 		})
 	}
@@ -120,16 +142,20 @@ func TestHeldDrainEmptiesAHealthyNode(t *testing.T) {
 func TestDeleteRuleHoldsNothing(t *testing.T) {
 	runInSynctest(t, func(t *testing.T) {
 		rule := withNamespaceRules(map[string]kube.Rule{"shop": {Action: kube.Delete, Reason: "agreed"}})
-		require.NoError(t, kube.Drain(t.Context(), newBlockedNode(), here, kube.HoldWhileBlocked(), rule))
+
+		require.NoError(t, kube.Drain(t.Context(), newBlockedNode(), testNode, kube.HoldWhileBlocked(), rule))
 	})
 }
 
 func TestHeldDrainGivesUpOnANewRefusedPod(t *testing.T) {
 	runInSynctest(t, func(t *testing.T) {
-		c, began := newBlockedNode(), time.Now()
-		exhaustBudget(c)
-		time.AfterFunc(time.Second, func() { c.addPods(newTestPod("shop/debugger", "")) })
-		err := kube.Drain(t.Context(), c, here, kube.HoldWhileBlocked())
+		api := newBlockedNode()
+		began := time.Now()
+		exhaustBudget(api)
+		time.AfterFunc(time.Second, func() { api.addPods(newTestPod("shop/debugger", "")) })
+
+		err := kube.Drain(t.Context(), api, testNode, kube.HoldWhileBlocked())
+
 		require.Equal(t, "debugger", assertStuckError(t, err, lifecycle.Precondition).Blockers[0].Pod.Name)
 		require.Equal(t, 122*time.Second, time.Since(began))
 	})

@@ -45,21 +45,36 @@ func TestInventoryHasRolesAddressesAndOverrides(t *testing.T) {
 		{Name: "b", Role: lifecycle.Worker, Addr: "jump:2203"},
 		{Name: "c", Role: lifecycle.Master, Addr: "10.0.0.4"},
 	}
-	for inventory, isTransient := range map[lifecycle.Inventory]bool{&inventory: true, &want: false} {
-		for i := range want {
-			want[i].Transient = isTransient
-		}
-		all, err := inventory.Nodes(t.Context())
-		require.NoError(t, err)
-		require.EqualValues(t, want, all)
-		one, err := inventory.Node(t.Context(), "a.west.example")
-		require.NoError(t, err)
-		require.Equal(t, want[1], one)
-		_, err = inventory.Node(t.Context(), "a")
-		require.ErrorIs(t, err, lifecycle.NotFound, "a first label is no alias")
+
+	tests := map[string]struct {
+		inventory   lifecycle.Inventory
+		isTransient bool
+	}{
+		"from Kubernetes": {inventory: &inventory, isTransient: true},
+		"static":          {inventory: &want},
+	}
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			inventory := tt.inventory
+			for i := range want {
+				want[i].Transient = tt.isTransient
+			}
+
+			all, err := inventory.Nodes(t.Context())
+			require.NoError(t, err)
+			require.EqualValues(t, want, all)
+
+			one, err := inventory.Node(t.Context(), "a.west.example")
+			require.NoError(t, err)
+			require.Equal(t, want[1], one)
+
+			_, err = inventory.Node(t.Context(), "a")
+			require.ErrorIs(t, err, lifecycle.NotFound, "a first label is no alias")
+		})
 	}
 }
 
+// addressInInventory returns the inventory's address for a Node that reports the given one.
 func addressInInventory(t *testing.T, reported string) string {
 	nodes := []kube.Node{{Meta: kube.Meta{Name: "a"}, Address: reported}, {Meta: kube.Meta{Name: "b"}}}
 	all, err := kube.Inventory{API: fixedNodes{nodes: nodes}}.Nodes(t.Context())
@@ -70,14 +85,17 @@ func addressInInventory(t *testing.T, reported string) string {
 
 func TestInventoryKeepsValidAddresses(t *testing.T) {
 	for _, address := range []string{"10.0.0.1", "10.0.0.1:2201", "fd00::1", "[fd00::1]:22", "A.example", "a:22"} {
-		require.Equal(t, address, addressInInventory(t, address))
+		t.Run(address, func(t *testing.T) {
+			require.Equal(t, address, addressInInventory(t, address))
+		})
 	}
 }
 
 func FuzzInventoryAddressIsOneWord(f *testing.F) {
-	for _, address := range []string{
+	tests := []string{
 		"fe80::1%$(id)", "[fe80::1%;id]:22", "-oProxyCommand", "a b", "a\n", "a:$(id)", "a:", "*", "\x1b[2J",
-	} {
+	}
+	for _, address := range tests {
 		f.Add(address)
 	}
 	f.Fuzz(func(t *testing.T, address string) {

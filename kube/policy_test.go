@@ -20,65 +20,74 @@ func withBusyPodsFirst() kube.Option {
 }
 
 func TestPodThatMustFinishRefusesItsNode(t *testing.T) {
-	for name, row := range map[string]struct {
+	tests := map[string]struct {
 		pod       kube.Pod
-		silentFor time.Duration
+		downFor   time.Duration
 		isRefused bool
 	}{
-		"job":               {newTestPod("shop/a", "Job/a", markBusy), 0, true},
-		"daemon":            {newTestPod("shop/a", "DaemonSet/a", markBusy), 0, true},
-		"skipped":           {newTestPod("skipped/a", "Job/a", markBusy), 0, true},
-		"terminating":       {newTestPod("skipped/a", "Job/a", markBusy, markDeleting), 0, true},
-		"finished":          {newTestPod("shop/a", "Job/a", markBusy, markSucceeded), 0, false},
-		"other labels":      {newTestPod("shop/a", "Job/a"), 0, false},
-		"a kubelet restart": {newTestPod("shop/a", "Job/a", markBusy), time.Minute, true},
-		"a dead node":       {newTestPod("shop/a", "DaemonSet/a", markBusy), 5 * time.Minute, false},
-	} {
+		"job":               {pod: newTestPod("shop/a", "Job/a", markBusy), isRefused: true},
+		"daemon":            {pod: newTestPod("shop/a", "DaemonSet/a", markBusy), isRefused: true},
+		"skipped":           {pod: newTestPod("skipped/a", "Job/a", markBusy), isRefused: true},
+		"terminating":       {pod: newTestPod("skipped/a", "Job/a", markBusy, markDeleting), isRefused: true},
+		"finished":          {pod: newTestPod("shop/a", "Job/a", markBusy, markSucceeded)},
+		"other labels":      {pod: newTestPod("shop/a", "Job/a")},
+		"a kubelet restart": {pod: newTestPod("shop/a", "Job/a", markBusy), downFor: time.Minute, isRefused: true},
+		"a dead node":       {pod: newTestPod("shop/a", "DaemonSet/a", markBusy), downFor: 5 * time.Minute},
+	}
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			runInSynctest(t, func(t *testing.T) {
-				c := newStubAPI().addPods(row.pod)
-				if row.silentFor > 0 {
-					c.nodes[here].Conditions[0].Status = "Unknown"
-					c.nodes[here].Conditions[0].Since = time.Now().Add(-row.silentFor)
+				api := newStubAPI().addPods(tt.pod)
+				if tt.downFor > 0 {
+					api.nodes[testNode].Conditions[0].Status = "Unknown"
+					api.nodes[testNode].Conditions[0].Since = time.Now().Add(-tt.downFor)
 				}
-				p, err := kube.PredictDrain(t.Context(), c, here, withBusyPodsFirst())
+
+				prediction, err := kube.PredictDrain(t.Context(), api, testNode, withBusyPodsFirst())
 				require.NoError(t, err)
-				require.Equal(t, row.isRefused, p.RefusalError() != nil)
-				err = kube.Drain(t.Context(), c, here, withBusyPodsFirst())
-				if !row.isRefused {
+				require.Equal(t, tt.isRefused, prediction.RefusalError() != nil)
+
+				err = kube.Drain(t.Context(), api, testNode, withBusyPodsFirst())
+				if !tt.isRefused {
 					require.NoError(t, err)
 					return
 				}
 				assertStuckError(t, err, lifecycle.Precondition)
-				assertNoWrites(t, c)
+				assertNoWrites(t, api)
 			})
 		})
 	}
 }
 
 func TestPodThatMustFinishEndsARunningDrain(t *testing.T) {
-	for name, row := range map[string]struct {
-		pod    kube.Pod
-		isDeaf bool
-		takes  time.Duration
+	tests := map[string]struct {
+		pod         kube.Pod
+		dropsEvents bool
+		takes       time.Duration
 	}{
-		"a new pod":       {newTestPod("shop/late", "Job/late", markBusy), false, time.Second},
-		"a new label":     {newTestPod("shop/agent", "DaemonSet/agent", markBusy), false, time.Second},
-		"without a watch": {newTestPod("shop/late", "Job/late", markBusy), true, time.Minute},
-	} {
+		"a new pod":       {pod: newTestPod("shop/late", "Job/late", markBusy), takes: time.Second},
+		"a new label":     {pod: newTestPod("shop/agent", "DaemonSet/agent", markBusy), takes: time.Second},
+		"without a watch": {pod: newTestPod("shop/late", "Job/late", markBusy), dropsEvents: true, takes: time.Minute},
+	}
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			runInSynctest(t, func(t *testing.T) {
-				c := newStubAPI().addPods(newWebPods(1)...).addPods(newTestPod("shop/agent", "DaemonSet/agent"))
-				c.ends, c.deaf = 20*time.Second, row.isDeaf
-				require.NoError(t, kube.Cordon(t.Context(), c, here))
-				time.AfterFunc(time.Second, func() { c.addPods(row.pod) })
+				api := newStubAPI().addPods(newWebPods(1)...).addPods(newTestPod("shop/agent", "DaemonSet/agent"))
+				api.terminationTime = 20 * time.Second
+				api.dropsEvents = tt.dropsEvents
+				require.NoError(t, kube.Cordon(t.Context(), api, testNode))
+				time.AfterFunc(time.Second, func() { api.addPods(tt.pod) })
 				began := time.Now()
-				assertStuckError(t, kube.Drain(t.Context(), c, here, withBusyPodsFirst()), lifecycle.Precondition)
-				require.Equal(t, row.takes, time.Since(began))
-				require.Zero(t, c.countCalls("evict "+row.pod.Ref().String()))
-				p, err := kube.PredictDrain(t.Context(), c, here, withBusyPodsFirst())
+
+				err := kube.Drain(t.Context(), api, testNode, withBusyPodsFirst())
+
+				assertStuckError(t, err, lifecycle.Precondition)
+				require.Equal(t, tt.takes, time.Since(began))
+				require.Zero(t, api.countCalls("evict "+tt.pod.Ref().String()))
+
+				prediction, err := kube.PredictDrain(t.Context(), api, testNode, withBusyPodsFirst())
 				require.NoError(t, err)
-				require.Equal(t, row.pod.Ref(), p.RemainingPods()[0].Pod, "the node must not go down")
+				require.Equal(t, tt.pod.Ref(), prediction.RemainingPods()[0].Pod, "the node must not go down")
 			})
 		})
 	}

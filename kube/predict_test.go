@@ -16,25 +16,27 @@ func markNotReady(p *kube.Pod) { p.Conditions = readyCondition("False") }
 
 func TestPredict(t *testing.T) {
 	local := newTestPod("shop/cache-1", "ReplicaSet/cache", addEmptyDirs)
-	c := newStubAPI().addPods(
+	api := newStubAPI().addPods(
 		newTestPod("shop/db-0", "StatefulSet/db"), newTestPod("shop/db-1", "StatefulSet/db"),
 		newTestPod("shop/db-2", "StatefulSet/db", moveToOtherNode),
 		newTestPod("agents/agent", "DaemonSet/agent"), local, newTestPod("shop/lone", ""),
 	)
-	c.budgets = []kube.PodDisruptionBudget{
-		newTestBudget("db", "db", 1, 3, 2, 3),
-		newTestBudget("other", "x", 0, 1, 1, 1),
+	api.budgets = []kube.PodDisruptionBudget{
+		newTestBudget("db", "db", budgetCounts{allowed: 1, healthy: 3, desired: 2, expected: 3}),
+		newTestBudget("other", "x", budgetCounts{healthy: 1, desired: 1, expected: 1}),
 	}
-	require.NoError(t, kube.Cordon(t.Context(), c, here, kube.WithOwner("r-9")))
-	c.calls = nil
-	got, err := kube.PredictDrain(t.Context(), c, here, kube.WithPolicy(kube.Policy{EmptyDir: true}))
+	require.NoError(t, kube.Cordon(t.Context(), api, testNode, kube.WithOwner("r-9")))
+	api.calls = nil
+
+	got, err := kube.PredictDrain(t.Context(), api, testNode, kube.WithPolicy(kube.Policy{EmptyDir: true}))
+
 	require.NoError(t, err)
 	db := []kube.BudgetStatus{{Namespace: "shop", Name: "db", Allowed: 1, Healthy: 3, Desired: 2, Expected: 3}}
 	ref := func(name string) kube.PodRef { return newTestPod(name, "").Ref() }
 	why := "2 pods on this node share one budget: PodDisruptionBudget shop/db currently allows 1 disruption: " +
 		"3 of 3 pods healthy, 2 required"
 	require.Empty(t, cmp.Diff(&kube.Prediction{
-		Node: here, Cordoned: true, CordonedBy: "r-9",
+		Node: testNode, Cordoned: true, CordonedBy: "r-9",
 		Pods: []kube.PodPrediction{
 			{
 				Pod: ref("agents/agent"), Owner: "DaemonSet/agent", Action: kube.BehaviorSkip,
@@ -59,7 +61,7 @@ func TestPredict(t *testing.T) {
 			},
 		},
 	}, got))
-	require.Empty(t, cmp.Diff([]string{"node ncn-w001", "pods ncn-w001", "budgets shop"}, c.calls))
+	require.Empty(t, cmp.Diff([]string{"node ncn-w001", "pods ncn-w001", "budgets shop"}, api.calls))
 	require.Len(t, got.BlockedPods(), 2)
 	require.Len(t, got.RefusedPods(), 1)
 	require.ErrorIs(t, got.RefusalError(), lifecycle.Precondition)
@@ -67,105 +69,107 @@ func TestPredict(t *testing.T) {
 }
 
 func TestPredictBudgets(t *testing.T) {
-	pending := func(p *kube.Pod) { p.Phase = kube.Pending }
-	one := func(b kube.PodDisruptionBudget) []kube.PodDisruptionBudget { return []kube.PodDisruptionBudget{b} }
-	always := newTestBudget("db", "db", 0, 1, 2, 3)
-	always.AlwaysEvictUnhealthy = true
-	elsewhereNS := newTestBudget("db", "db", 0, 3, 3, 3)
-	elsewhereNS.Namespace = "other"
-	nothing := newTestBudget("db", "db", 0, 3, 3, 3)
-	nothing.Selector = nil
-	all := newTestBudget("db", "db", 0, 3, 2, 3)
-	all.Selector = &kube.Selector{}
-	rule := map[string]kube.Rule{"shop": {Action: kube.Delete, Reason: "CHG-1"}}
-	for name, row := range map[string]struct {
-		more    func(*kube.Pod)
-		budgets []kube.PodDisruptionBudget
-		rules   map[string]kube.Rule
-		blocked bool
+	const evict = kube.BehaviorEvict
+	type budgets []kube.PodDisruptionBudget
+	markPending := func(p *kube.Pod) { p.Phase = kube.Pending }
+	deleteRule := map[string]kube.Rule{"shop": {Action: kube.Delete, Reason: "CHG-1"}}
+
+	allowsOne := newTestBudget("db", "db", budgetCounts{allowed: 1, healthy: 3, desired: 2, expected: 3})
+	exhausted := newTestBudget("db", "db", budgetCounts{healthy: 2, desired: 2, expected: 3})
+	violated := newTestBudget("db", "db", budgetCounts{healthy: 1, desired: 2, expected: 3})
+	neverAllows := newTestBudget("db", "db", budgetCounts{healthy: 3, desired: 3, expected: 3})
+	evictsUnhealthy := violated
+	evictsUnhealthy.AlwaysEvictUnhealthy = true
+	otherNamespace := neverAllows
+	otherNamespace.Namespace = "other"
+	selectsNothing := neverAllows
+	selectsNothing.Selector = nil
+	selectsAll := newTestBudget("db", "db", budgetCounts{healthy: 3, desired: 2, expected: 3})
+	selectsAll.Selector = &kube.Selector{}
+
+	tests := map[string]struct {
+		changePod func(*kube.Pod)
+		budgets   budgets
+		rules     map[string]kube.Rule
+
 		action  kube.DrainBehavior
-		never   bool
+		blocked bool
+		never   bool // the budget can never allow a disruption
 	}{
-		"none": {nil, nil, nil, false, kube.BehaviorEvict, false},
-		"allowed": {
-			nil, one(newTestBudget("db", "db", 1, 3, 2, 3)), nil, false, kube.BehaviorEvict, false,
-		},
-		"not now": {
-			nil, one(newTestBudget("db", "db", 0, 2, 2, 3)), nil, true, kube.BehaviorEvict, false,
-		},
-		"never": {
-			nil, one(newTestBudget("db", "db", 0, 3, 3, 3)), nil, true, kube.BehaviorEvict, true,
-		},
+		"none":    {action: evict},
+		"allowed": {budgets: budgets{allowsOne}, action: evict},
+		"not now": {budgets: budgets{exhausted}, action: evict, blocked: true},
+		"never":   {budgets: budgets{neverAllows}, action: evict, blocked: true, never: true},
+
 		"other pods": {
-			nil, one(newTestBudget("db", "web", 0, 3, 3, 3)), nil, false, kube.BehaviorEvict, false,
+			budgets: budgets{newTestBudget("db", "web", budgetCounts{healthy: 3, desired: 3, expected: 3})},
+			action:  evict,
 		},
-		"other namespace":    {nil, one(elsewhereNS), nil, false, kube.BehaviorEvict, false},
-		"selects nothing":    {nil, one(nothing), nil, false, kube.BehaviorEvict, false},
-		"selects everything": {nil, one(all), nil, true, kube.BehaviorEvict, false},
-		"not begun": {
-			pending, one(newTestBudget("db", "db", 0, 3, 3, 3)), nil, false, kube.BehaviorEvict, false,
-		},
-		"finished": {
-			markSucceeded, one(newTestBudget("db", "db", 0, 3, 3, 3)), nil, false, kube.BehaviorEvict, false,
-		},
-		"sick, others are well": {
-			markNotReady, one(newTestBudget("db", "db", 0, 2, 2, 3)), nil, false, kube.BehaviorEvict, false,
-		},
-		"sick, others are not": {
-			markNotReady, one(newTestBudget("db", "db", 0, 1, 2, 3)), nil, true, kube.BehaviorEvict, false,
-		},
-		"sick, always allowed": {markNotReady, one(always), nil, false, kube.BehaviorEvict, false},
-		"well, sick ones may":  {nil, one(always), nil, true, kube.BehaviorEvict, false},
+		"other namespace":    {budgets: budgets{otherNamespace}, action: evict},
+		"selects nothing":    {budgets: budgets{selectsNothing}, action: evict},
+		"selects everything": {budgets: budgets{selectsAll}, action: evict, blocked: true},
+
+		"pending":     {changePod: markPending, budgets: budgets{neverAllows}, action: evict},
+		"finished":    {changePod: markSucceeded, budgets: budgets{neverAllows}, action: evict},
+		"terminating": {changePod: markDeleting, budgets: budgets{neverAllows}, action: kube.BehaviorWait},
+
+		"unready, budget met":      {changePod: markNotReady, budgets: budgets{exhausted}, action: evict},
+		"unready, budget violated": {changePod: markNotReady, budgets: budgets{violated}, action: evict, blocked: true},
+		"unready, AlwaysAllow":     {changePod: markNotReady, budgets: budgets{evictsUnhealthy}, action: evict},
+		"ready, AlwaysAllow":       {budgets: budgets{evictsUnhealthy}, action: evict, blocked: true},
+
+		"delete rule, blocked": {budgets: budgets{exhausted}, rules: deleteRule, action: kube.BehaviorDelete},
+		"delete rule, allowed": {budgets: budgets{allowsOne}, rules: deleteRule, action: evict},
+
 		"two": {
-			nil, []kube.PodDisruptionBudget{newTestBudget("db", "db", 9, 3, 1, 3), newTestBudget("d2", "db", 9, 3, 1, 3)}, nil, true,
-			kube.BehaviorEvict, false,
-		},
-		"blocked, to be deleted": {
-			nil, one(newTestBudget("db", "db", 0, 2, 2, 3)), rule, false, kube.BehaviorDelete, false,
-		},
-		"allowed, need not be": {
-			nil, one(newTestBudget("db", "db", 1, 3, 2, 3)), rule, false, kube.BehaviorEvict, false,
-		},
-		"terminating already": {
-			markDeleting, one(newTestBudget("db", "db", 0, 3, 3, 3)), nil, false, kube.BehaviorWait, false,
+			budgets: budgets{
+				newTestBudget("db", "db", budgetCounts{allowed: 9, healthy: 3, desired: 1, expected: 3}),
+				newTestBudget("d2", "db", budgetCounts{allowed: 9, healthy: 3, desired: 1, expected: 3}),
+			},
+			action: evict, blocked: true,
 		},
 		"two of which one matches": {
-			nil, []kube.PodDisruptionBudget{newTestBudget("db", "db", 1, 3, 2, 3), newTestBudget("d2", "x", 0, 3, 3, 3)}, nil, false,
-			kube.BehaviorEvict, false,
+			budgets: budgets{allowsOne, newTestBudget("d2", "x", budgetCounts{healthy: 3, desired: 3, expected: 3})},
+			action:  evict,
 		},
-	} {
+	}
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			p := newTestPod("shop/db-0", "StatefulSet/db")
-			if row.more != nil {
-				row.more(&p)
+			if tt.changePod != nil {
+				tt.changePod(&p)
 			}
-			c := newStubAPI().addPods(p)
-			c.budgets = row.budgets
-			got, err := kube.PredictDrain(t.Context(), c, here, withNamespaceRules(row.rules))
+			api := newStubAPI().addPods(p)
+			api.budgets = tt.budgets
+
+			got, err := kube.PredictDrain(t.Context(), api, testNode, withNamespaceRules(tt.rules))
+
 			require.NoError(t, err)
-			f := got.Pods[0]
-			require.Equal(t, row.blocked, f.Blocked, f.Reason)
-			require.Equal(t, row.action, f.Action)
-			require.Equal(t, row.blocked, len(got.BlockedPods()) == 1)
-			if row.blocked || row.action == kube.BehaviorDelete {
-				require.NotEmpty(t, f.Reason)
-				require.Equal(t, row.never, f.Budgets[0].NeverAllows)
+			predicted := got.Pods[0]
+			require.Equal(t, tt.blocked, predicted.Blocked, predicted.Reason)
+			require.Equal(t, tt.action, predicted.Action)
+			require.Equal(t, tt.blocked, len(got.BlockedPods()) == 1)
+			if tt.blocked || tt.action == kube.BehaviorDelete {
+				require.NotEmpty(t, predicted.Reason)
+				require.Equal(t, tt.never, predicted.Budgets[0].NeverAllows)
 			}
 			require.NoError(t, got.RefusalError())
-			assertNoWrites(t, c)
+			assertNoWrites(t, api)
 		})
 	}
 }
 
 func TestPredictErrors(t *testing.T) {
 	runInSynctest(t, func(t *testing.T) {
-		_, err := kube.PredictDrain(t.Context(), nil, here)
+		_, err := kube.PredictDrain(t.Context(), nil, testNode)
 		require.ErrorIs(t, err, lifecycle.Invalid)
+
 		_, err = kube.PredictDrain(t.Context(), newStubAPI(), "ncn-w009")
 		require.ErrorIs(t, err, lifecycle.NotFound)
-		c := newStubAPI().addPods(newWebPods(1)...)
-		c.before = failOnVerb("budgets", unavailableError("budgets", "shop"))
-		_, err = kube.PredictDrain(t.Context(), c, here, kube.WithTimeout(time.Minute))
+
+		api := newStubAPI().addPods(newWebPods(1)...)
+		api.before = failOnVerb("budgets", unavailableError("budgets", "shop"))
+		_, err = kube.PredictDrain(t.Context(), api, testNode, kube.WithTimeout(time.Minute))
 		require.ErrorIs(t, err, lifecycle.Timeout)
 	})
 }
@@ -174,8 +178,10 @@ func TestPredictErrors(t *testing.T) {
 func TestPolicyIsJSON(t *testing.T) {
 	var p kube.Policy
 	text := `{"gracePeriod":"30s","emptyDir":true,"namespaces":{"ci":{"action":"delete","reason":"CHG-1"},"lab":{"action":"skip"}}}`
+
 	require.NoError(t, json.Unmarshal([]byte(text), &p))
 	require.NoError(t, p.Check())
+
 	again, err := json.Marshal(p)
 	require.NoError(t, err)
 	require.JSONEq(t, text, string(again))

@@ -26,9 +26,10 @@ func TestSelector(t *testing.T) {
 	two := expr("app", "In", "db")
 	two.MatchExpressions = append(two.MatchExpressions,
 		kube.Requirement{Key: "zone", Operator: "NotIn", Values: []string{"a"}})
-	for name, row := range map[string]struct {
-		s    *kube.Selector
-		want bool
+
+	tests := map[string]struct {
+		selector *kube.Selector
+		want     bool
 	}{
 		"nil":                       {nil, false},
 		"empty":                     {&kube.Selector{}, true},
@@ -53,11 +54,15 @@ func TestSelector(t *testing.T) {
 		"no operator":               {expr("app", ""), false},
 		"labels and expressions":    {both, false},
 		"two expressions":           {two, false},
-	} {
-		t.Run(name, func(t *testing.T) { require.Equal(t, row.want, row.s.Matches(have)) })
 	}
-	require.True(t, (&kube.Selector{}).Matches(nil))
-	require.True(t, expr("x", "NotIn", "y").Matches(nil))
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) { require.Equal(t, tt.want, tt.selector.Matches(have)) })
+	}
+
+	t.Run("no labels", func(t *testing.T) {
+		require.True(t, (&kube.Selector{}).Matches(nil))
+		require.True(t, expr("x", "NotIn", "y").Matches(nil))
+	})
 }
 
 // An expression and its opposite never agree, and a label is the same as an expression with one
@@ -74,6 +79,7 @@ func FuzzSelector(f *testing.F) {
 			}).Matches(have)
 		}
 		list := strings.Split(values, ",")
+
 		require.NotEqual(t, match("In", list...), match("NotIn", list...))
 		require.NotEqual(t, match("Exists"), match("DoesNotExist"))
 		require.True(t, !match("In", list...) || match("Exists"), "In needs the label")
@@ -84,28 +90,38 @@ func FuzzSelector(f *testing.F) {
 
 // Any cordon has an owner, and only an annotation in our format names one of ours.
 func FuzzMark(f *testing.F) {
-	for _, s := range []string{
+	tests := []string{
 		"", " ", "r-1 3", "root@ncn-m001 pid 7 3", "lifecycle", "lifecycle 0", "lifecycle -1", "lifecycle -0",
 		"lifecycle +1", "lifecycle 007", "lifecycle 99999999999999999999", "lifecycle  0",
-	} {
+	}
+	for _, s := range tests {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
-		c := newStubAPI()
-		c.nodes[here].Unschedulable = true
-		c.nodes[here].Annotations = map[string]string{markName: text}
-		require.NoError(t, kube.Uncordon(t.Context(), c, here))
-		ours := !c.getNode(here).Unschedulable
+		api := newStubAPI()
+		api.nodes[testNode].Unschedulable = true
+		api.nodes[testNode].Annotations = map[string]string{cordonMarkKey: text}
+
+		require.NoError(t, kube.Uncordon(t.Context(), api, testNode))
+
+		ours := !api.getNode(testNode).Unschedulable
 		epoch, begins := strings.CutPrefix(text, "lifecycle ")
 		require.Equal(t, ours, begins && isNumber(epoch), "%q", text)
-		list := kube.CordonedOrUnreadyNodes([]kube.Node{c.getNode(here)})
-		require.True(t, ours || list[0].By != "", "a cordon is by somebody")
+		list := kube.CordonedOrUnreadyNodes([]kube.Node{api.getNode(testNode)})
+		require.True(t, ours || list[0].By != "", "every cordon has an owner")
 	})
 }
 
 // isNumber reports whether s is an int64 in our format.
 func isNumber(s string) bool {
-	const most = "9223372036854775807"
-	digits := s != "" && strings.Trim(s, "0123456789") == ""
-	return digits && (s == "0" || s[0] != '0') && (len(s) < len(most) || len(s) == len(most) && s <= most)
+	const maxInt64 = "9223372036854775807"
+	isDigits := s != "" && strings.Trim(s, "0123456789") == ""
+	hasLeadingZero := len(s) > 1 && s[0] == '0'
+	if !isDigits || hasLeadingZero {
+		return false
+	}
+	if len(s) == len(maxInt64) {
+		return s <= maxInt64
+	}
+	return len(s) < len(maxInt64)
 }

@@ -19,8 +19,8 @@ import (
 )
 
 const (
-	here     = "ncn-w001"
-	markName = "lifecycle.ncnkit.io/cordoned-by"
+	testNode      = "ncn-w001"                        // the node that the tests drain
+	cordonMarkKey = "lifecycle.ncnkit.io/cordoned-by" // the annotation that names a cordon's owner
 )
 
 // stubAPI is a small API server for the tests of this package, with one kubelet per node. Pods end
@@ -37,19 +37,22 @@ type stubAPI struct {
 	history []stubChange
 	wake    chan struct{} // closed at every change
 	cut     chan struct{} // closed to end all watches
-	calls   []string      // "evict shop/a", in order
-	zero    []string      // pods that were removed with a grace of 0
 
-	latency time.Duration                    // of each eviction
-	ends    time.Duration                    // until a pod has ended
-	dead    bool                             // no kubelet: nothing ends
-	before  func(verb, name string) error    // an error without the effect
-	after   func(verb, name string) error    // an error with it
-	deaf    bool                             // watches tell nothing
-	flying  int                              // evictions under way
-	most    int                              // of these at once
-	onEvict func(p *kube.Pod) (handled bool) // holding mu
-	slots   chan struct{}                    // of a limitedAPI
+	// What the server has observed.
+	calls           []string // such as "evict shop/a", in order
+	forceDeleted    []string // pods that were deleted with a grace period of 0
+	activeEvictions int
+	peakEvictions   int
+
+	// How the server behaves.
+	latency         time.Duration                    // of each eviction
+	terminationTime time.Duration                    // from a pod's eviction to its removal
+	isKubeletDown   bool                             // pods never finish terminating
+	dropsEvents     bool                             // watches report nothing
+	before          func(verb, name string) error    // fails a call before it takes effect
+	after           func(verb, name string) error    // fails a call after it has taken effect
+	onEvict         func(p *kube.Pod) (handled bool) // called with mu held
+	slots           chan struct{}                    // of a limitedAPI
 }
 
 type stubChange struct {
@@ -59,19 +62,19 @@ type stubChange struct {
 
 func newStubAPI(nodes ...string) *stubAPI {
 	if len(nodes) == 0 {
-		nodes = []string{here}
+		nodes = []string{testNode}
 	}
-	c := &stubAPI{
+	api := &stubAPI{
 		nodes: map[string]*kube.Node{}, pods: map[string]*kube.Pod{}, wake: make(chan struct{}),
-		cut: make(chan struct{}), ends: time.Second,
+		cut: make(chan struct{}), terminationTime: time.Second,
 	}
 	for _, n := range nodes {
-		c.nodes[n] = &kube.Node{
+		api.nodes[n] = &kube.Node{
 			Meta: kube.Meta{Name: n, UID: "uid-" + n, Version: "1"}, Conditions: readyCondition("True"),
 			BootID: "boot-1",
 		}
 	}
-	return c
+	return api
 }
 
 func readyCondition(status string) []kube.Condition {
@@ -86,8 +89,9 @@ func newTestPod(name, owner string, more ...func(*kube.Pod)) kube.Pod {
 			Namespace: ns, Name: short, UID: "uid-" + name,
 			Labels: map[string]string{"app": strings.TrimRight(short, "-0123456789")},
 		},
-		Node: here, Phase: kube.Running, Conditions: readyCondition("True"), GracePeriod: 30 * time.Second,
+		Node: testNode, Phase: kube.Running, Conditions: readyCondition("True"), GracePeriod: 30 * time.Second,
 	}
+
 	if kind, of, ok := strings.Cut(owner, "/"); ok {
 		p.Owners = []kube.Owner{{APIVersion: "apps/v1", Kind: kind, Name: of, UID: "uid-" + of, Controller: true}}
 	}
@@ -97,11 +101,15 @@ func newTestPod(name, owner string, more ...func(*kube.Pod)) kube.Pod {
 	return p
 }
 
-func newTestBudget(name, app string, allowed, healthy, desired, expected int) kube.PodDisruptionBudget {
+// budgetCounts is the status of a PodDisruptionBudget.
+type budgetCounts struct{ allowed, healthy, desired, expected int }
+
+// newTestBudget returns a PodDisruptionBudget for an app's pods in the namespace shop.
+func newTestBudget(name, app string, counts budgetCounts) kube.PodDisruptionBudget {
 	return kube.PodDisruptionBudget{
 		Meta:     kube.Meta{Namespace: "shop", Name: name},
 		Selector: &kube.Selector{MatchLabels: map[string]string{"app": app}},
-		Allowed:  allowed, Healthy: healthy, Desired: desired, Expected: expected,
+		Allowed:  counts.allowed, Healthy: counts.healthy, Desired: counts.desired, Expected: counts.expected,
 	}
 }
 
@@ -120,6 +128,11 @@ func (a *stubAPI) withLock(f func()) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	f()
+}
+
+// changeAfter changes the state under the lock, after a delay.
+func (a *stubAPI) changeAfter(delay time.Duration, change func()) {
+	time.AfterFunc(delay, func() { a.withLock(change) })
 }
 
 // storePod stores a pod and notifies the watches. The caller holds mu.
@@ -182,6 +195,7 @@ func (a *stubAPI) beginCall(ctx context.Context, verb, name string) error {
 	a.calls = append(a.calls, strings.TrimSpace(verb+" "+name))
 	before := a.before
 	a.mu.Unlock()
+
 	if err := ctx.Err(); err != nil {
 		return lifecycle.Wrap(err, "")
 	}
@@ -209,6 +223,7 @@ func (a *stubAPI) Node(ctx context.Context, name string) (kube.Node, error) {
 	if err := a.beginCall(ctx, "node", name); err != nil {
 		return kube.Node{}, err
 	}
+
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if n := a.nodes[name]; n != nil {
@@ -221,6 +236,7 @@ func (a *stubAPI) Nodes(ctx context.Context) ([]kube.Node, error) {
 	if err := a.beginCall(ctx, "nodes", ""); err != nil {
 		return nil, err
 	}
+
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	var list []kube.Node
@@ -251,14 +267,17 @@ func (a *stubAPI) applyNodePatch(name string, p kube.NodePatch) (kube.Node, erro
 	case p.Version != "" && p.Version != old.Version:
 		return kube.Node{}, lifecycle.Wrap(lifecycle.Conflict.Errorf("it is at version %s", old.Version), name)
 	}
+
 	n := *old
 	n.Labels, n.Annotations = applyMergePatch(n.Labels, p.Labels), applyMergePatch(n.Annotations, p.Annotations)
 	if p.Unschedulable != nil {
-		n.Unschedulable, n.CordonedAt = *p.Unschedulable, time.Now()
+		n.Unschedulable = *p.Unschedulable
+		n.CordonedAt = time.Now()
 	}
 	if p.Taints != nil {
 		n.Taints = *p.Taints
 	}
+
 	version, _ := strconv.Atoi(n.Version)
 	n.Version = strconv.Itoa(version + 1)
 	a.nodes[name] = &n
@@ -271,7 +290,9 @@ func applyMergePatch(m map[string]string, patch map[string]*string) map[string]s
 		m = map[string]string{}
 	}
 	for k, v := range patch {
-		if delete(m, k); v != nil {
+		if v == nil {
+			delete(m, k)
+		} else {
 			m[k] = *v
 		}
 	}
@@ -284,6 +305,7 @@ func (a *stubAPI) DeleteNode(ctx context.Context, name, uid string) error {
 	if err := a.beginCall(ctx, "delete-node", name); err != nil {
 		return err
 	}
+
 	a.mu.Lock()
 	switch n := a.nodes[name]; {
 	case n == nil:
@@ -295,6 +317,7 @@ func (a *stubAPI) DeleteNode(ctx context.Context, name, uid string) error {
 	}
 	delete(a.nodes, name)
 	a.mu.Unlock()
+
 	return a.endCall("delete-node", name)
 }
 
@@ -302,6 +325,7 @@ func (a *stubAPI) Pods(ctx context.Context, q kube.PodQuery) (kube.PodList, erro
 	if err := a.beginCall(ctx, "pods", q.Node); err != nil {
 		return kube.PodList{}, err
 	}
+
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	list := kube.PodList{Version: strconv.Itoa(a.version)}
@@ -317,6 +341,7 @@ func (a *stubAPI) WatchPods(ctx context.Context, q kube.PodQuery, version string
 	if err := a.beginCall(ctx, "watch", q.Node); err != nil {
 		return err
 	}
+
 	from, _ := strconv.Atoi(version)
 	for {
 		a.mu.Lock()
@@ -326,18 +351,21 @@ func (a *stubAPI) WatchPods(ctx context.Context, q kube.PodQuery, version string
 		}
 		var list []kube.PodChange
 		for _, h := range a.history {
-			if h.version > from && h.change.Pod.Node == q.Node && !a.deaf {
+			if h.version > from && h.change.Pod.Node == q.Node && !a.dropsEvents {
 				list = append(list, h.change)
 			}
 		}
 		from = a.version
-		wake, cut := a.wake, a.cut
+		wake := a.wake
+		cut := a.cut
 		a.mu.Unlock()
+
 		for _, ch := range list {
 			if err := on(ch); err != nil {
 				return err
 			}
 		}
+
 		select {
 		case <-wake:
 		case <-cut:
@@ -352,8 +380,9 @@ func (a *stubAPI) Evict(ctx context.Context, r kube.PodRef, grace *time.Duration
 	if err := a.beginCall(ctx, "evict", r.String()); err != nil {
 		return err
 	}
-	a.withLock(func() { a.flying++; a.most = max(a.most, a.flying) })
-	defer a.withLock(func() { a.flying-- })
+
+	a.withLock(func() { a.activeEvictions++; a.peakEvictions = max(a.peakEvictions, a.activeEvictions) })
+	defer a.withLock(func() { a.activeEvictions-- })
 	if a.latency > 0 {
 		select {
 		case <-time.After(a.latency):
@@ -361,6 +390,7 @@ func (a *stubAPI) Evict(ctx context.Context, r kube.PodRef, grace *time.Duration
 			return lifecycle.Wrap(ctx.Err(), "")
 		}
 	}
+
 	if err := a.evictPod(r); err != nil {
 		return err
 	}
@@ -371,24 +401,29 @@ func (a *stubAPI) evictPod(r kube.PodRef) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	p, err := a.findPod(r)
-	if err != nil || a.onEvict != nil && a.onEvict(p) {
+	if err != nil {
 		return err
 	}
-	var cover []*kube.PodDisruptionBudget
+	if a.onEvict != nil && a.onEvict(p) {
+		return nil
+	}
+
+	var covering []*kube.PodDisruptionBudget
 	for i, b := range a.budgets {
 		if p.Phase == kube.Running && b.Namespace == p.Namespace && b.Selector.Matches(p.Labels) {
-			cover = append(cover, &a.budgets[i])
+			covering = append(covering, &a.budgets[i])
 		}
 	}
 	switch {
-	case len(cover) > 1:
+	case len(covering) > 1:
 		return &kube.BlockedError{Pod: r, Message: "This pod has more than one PodDisruptionBudget"}
-	case len(cover) == 1 && cover[0].Allowed < 1:
+	case len(covering) == 1 && covering[0].Allowed < 1:
 		return &kube.BlockedError{Pod: r, Message: "Cannot evict pod as it would violate the pod's disruption budget."}
-	case len(cover) == 1:
-		cover[0].Allowed--
-		cover[0].Healthy--
+	case len(covering) == 1:
+		covering[0].Allowed--
+		covering[0].Healthy--
 	}
+
 	a.terminatePod(p)
 	return nil
 }
@@ -397,11 +432,12 @@ func (a *stubAPI) DeletePod(ctx context.Context, r kube.PodRef, grace *time.Dura
 	if err := a.beginCall(ctx, "delete", r.String()); err != nil {
 		return err
 	}
+
 	a.mu.Lock()
 	p, err := a.findPod(r)
 	switch {
 	case err == nil && grace != nil && *grace == 0:
-		a.zero = append(a.zero, r.String())
+		a.forceDeleted = append(a.forceDeleted, r.String())
 		if len(p.Finalizers) == 0 {
 			a.removePod(p)
 		}
@@ -409,6 +445,7 @@ func (a *stubAPI) DeletePod(ctx context.Context, r kube.PodRef, grace *time.Dura
 		a.terminatePod(p)
 	}
 	a.mu.Unlock()
+
 	if err != nil {
 		return err
 	}
@@ -435,14 +472,16 @@ func (a *stubAPI) terminatePod(p *kube.Pod) {
 	if !p.Deleting.IsZero() {
 		return
 	}
+
 	next := *p
 	next.Deleting = time.Now()
 	a.storePod(next)
+
 	now := a.pods[p.Ref().String()]
-	time.AfterFunc(a.ends, func() {
+	time.AfterFunc(a.terminationTime, func() {
 		a.mu.Lock()
 		defer a.mu.Unlock()
-		if !a.dead && len(now.Finalizers) == 0 {
+		if !a.isKubeletDown && len(now.Finalizers) == 0 {
 			a.removePod(now)
 		}
 	})
@@ -452,6 +491,7 @@ func (a *stubAPI) Budgets(ctx context.Context, namespace string) ([]kube.PodDisr
 	if err := a.beginCall(ctx, "budgets", namespace); err != nil {
 		return nil, err
 	}
+
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	var list []kube.PodDisruptionBudget
@@ -471,10 +511,10 @@ type limitedAPI struct{ *stubAPI }
 func (l limitedAPI) EvictionLimiter() kube.EvictionLimiter { return kube.LimiterWithSlots(l.slots) }
 
 // assertNoWrites fails the test when anything was written.
-func assertNoWrites(t *testing.T, c *stubAPI) {
+func assertNoWrites(t *testing.T, api *stubAPI) {
 	t.Helper()
 	for _, verb := range []string{"patch", "evict", "delete"} {
-		require.Zero(t, c.countCalls(verb), "%v", c.calls)
+		require.Zero(t, api.countCalls(verb), "%v", api.calls)
 	}
 }
 
