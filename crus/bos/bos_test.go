@@ -17,7 +17,7 @@ import (
 // response was lost is not sent again.
 func TestStartAfterALostResponse(t *testing.T) {
 	var sent atomic.Int32
-	web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
 		case r.Method == http.MethodPost:
 			sent.Add(1)
@@ -32,10 +32,12 @@ func TestStartAfterALostResponse(t *testing.T) {
 			fmt.Fprint(w, `{"name": "s1", "status": {"status": "running", "start_time": "2026-12-17T19:59:33"}}`)
 		}
 	}))
-	defer web.Close()
-	c := bos.New(bos.Config{URL: web.URL})
-	require.ErrorIs(t, c.Start(t.Context(), "s1", "cos", []string{"x1000c0s0b0n0"}), lifecycle.Unknown)
-	require.NoError(t, c.Start(t.Context(), "s1", "cos", []string{"x1000c0s0b0n0"}))
+	defer server.Close()
+	boot := bos.New(bos.Config{URL: server.URL})
+
+	require.ErrorIs(t, boot.Start(t.Context(), "s1", "cos", []string{"x1000c0s0b0n0"}), lifecycle.Unknown)
+	require.NoError(t, boot.Start(t.Context(), "s1", "cos", []string{"x1000c0s0b0n0"}))
+
 	require.EqualValues(t, 1, sent.Load())
 }
 
@@ -44,6 +46,8 @@ func TestStartAfterALostResponse(t *testing.T) {
 func TestGatewayWithoutRoute(t *testing.T) {
 	web := httptest.NewServer(http.NotFoundHandler())
 	defer web.Close()
+
 	_, err := bos.New(bos.Config{URL: web.URL}).Status(t.Context(), "s1", []string{"x1000c0s0b0n0"})
+
 	require.ErrorIs(t, err, lifecycle.Unavailable)
 }
