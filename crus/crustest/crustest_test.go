@@ -26,6 +26,7 @@ type verdict struct {
 func (v *verdict) Errorf(string, ...any) { v.hasFailed = true }
 func (v *verdict) Fatalf(string, ...any) { v.hasFailed = true; runtime.Goexit() }
 
+// rejects reports whether a suite fails. It runs in its own goroutine, which Fatalf ends.
 func rejects(t *testing.T, run func(crustest.TB)) bool {
 	result := &verdict{T: t}
 	var suite sync.WaitGroup
@@ -57,6 +58,7 @@ func (b fixedBoot) Start(ctx context.Context, id, template string, nodes []strin
 	if len(nodes) == 0 {
 		return lifecycle.Invalid
 	}
+
 	b.states[id+nodes[0]] = crus.BootDone
 	if len(b.states) > 1 || len(b.reboots) == 0 {
 		return nil
@@ -88,6 +90,7 @@ func TestBootSuiteComparesTheNodesThatHaveRebooted(t *testing.T) {
 	}
 }
 
+// misreportingWLM applies change to the state of each busy node.
 type misreportingWLM struct {
 	crus.WLM
 	change func(*crus.Node)
@@ -104,11 +107,12 @@ func (w misreportingWLM) NodeStates(ctx context.Context, names []string) ([]crus
 }
 
 func TestWLMSuiteRejectsBusyNodesThatAreReportedAsIdle(t *testing.T) {
-	for name, change := range map[string]func(*crus.Node){
+	tests := map[string]func(*crus.Node){
 		"always":        func(n *crus.Node) { n.Busy, n.Idle = false, true },
 		"busy and idle": func(n *crus.Node) { n.Idle = true },
 		"once drained":  func(n *crus.Node) { n.Busy, n.Idle = !n.Drained, n.Drained },
-	} {
+	}
+	for name, change := range tests {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				cluster, site := newSite(t)
@@ -123,7 +127,8 @@ func TestWLMSuiteRejectsBusyNodesThatAreReportedAsIdle(t *testing.T) {
 func TestSuitesDoNotPassWithoutTheirEvidence(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster, site := newSite(t)
-		site.BootID, site.StartJob = nil, nil
+		site.BootID = nil
+		site.StartJob = nil
 
 		require.True(t, rejects(t, func(tb crustest.TB) { crustest.WLM(tb, cluster.Slurm(), site) }))
 		require.True(t, rejects(t, func(tb crustest.TB) { crustest.Boot(tb, cluster.BOS(), site) }))
