@@ -43,7 +43,8 @@ type scriptedUpgrade struct {
 func newScriptedUpgrade(t *testing.T, nodes int) *scriptedUpgrade {
 	u := &scriptedUpgrade{}
 	u.Cluster, u.session = newTestCluster(t, nodes)
-	u.session.ID, u.session.MaxFailed = "11111111-1111-4111-8111-111111111111", 1
+	u.session.ID = "11111111-1111-4111-8111-111111111111"
+	u.session.MaxFailed = 1
 	u.Compute().ConfigureSlurm(memcompute.SlurmConfig{HasRebootProgram: true, ResumeTimeout: time.Hour})
 	u.cfg = direct.Config{
 		Script: `select-image "$IMAGE"; scontrol reboot "$NODE"`, Shell: direct.Shell{Runner: u}, WLM: u.Slurm(),
@@ -134,7 +135,8 @@ func TestSlurmctldOutageRightBeforeTheScriptFailsNoNode(t *testing.T) {
 				u := newScriptedUpgrade(t, 1)
 				var hasStopped atomic.Bool
 				u.Journal().OnAppend(func(before bool, _ journal.Lease, r journal.Record) error {
-					isOfReboot := r.Step == "command" || r.Plan != nil && r.Plan.Kind == "crus.direct"
+					isRebootPlan := r.Plan != nil && r.Plan.Kind == "crus.direct"
+					isOfReboot := r.Step == "command" || isRebootPlan
 					if !before && isOfReboot && r.Type == record && !hasStopped.Swap(true) {
 						u.Compute().KillAndRestartSlurmctld(45 * time.Minute)
 					}
@@ -171,7 +173,8 @@ func TestStartDoesNotRepeatAScriptThatHasRebootedTheNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		u := newScriptedUpgrade(t, 1)
 		u.stopSlurmctldAfterFirstRequest(t, time.Minute)
-		nodes, boot := u.Compute().Nodes(), direct.New(u.cfg)
+		nodes := u.Compute().Nodes()
+		boot := direct.New(u.cfg)
 		require.NoError(t, u.Slurm().Drain(t.Context(), nodes, "test"))
 		time.Sleep(time.Minute) // until slurmctld has saved the drain
 		require.ErrorIs(t, boot.Start(t.Context(), "r1", "cos", nodes), lifecycle.Unavailable)
@@ -242,7 +245,8 @@ func TestConnectFailureOnStandardOutputIsRecognized(t *testing.T) {
 func TestScriptBeforeAPowerCycleIsRepeatedAfterTheOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		u := newScriptedUpgrade(t, 1)
-		u.cfg.Power, u.cfg.BMC = u.Compute().Power(), newTestConfig(u.Cluster).BMC
+		u.cfg.Power = u.Compute().Power()
+		u.cfg.BMC = newTestConfig(u.Cluster).BMC
 		u.stopSlurmctldInFirstRun(20 * time.Minute)
 
 		require.NoError(t, u.upgrade(t.Context(), u.Journal()))
@@ -256,7 +260,8 @@ func TestScriptBeforeAPowerCycleIsRepeatedAfterTheOutage(t *testing.T) {
 func TestBootDuringTheOutageDoesNotReplaceAPowerCycle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		u := newScriptedUpgrade(t, 1)
-		u.cfg.Power, u.cfg.BMC = u.Compute().Power(), newTestConfig(u.Cluster).BMC
+		u.cfg.Power = u.Compute().Power()
+		u.cfg.BMC = newTestConfig(u.Cluster).BMC
 		u.stopSlurmctldAfterFirstRequest(t, 30*time.Minute)
 
 		require.ErrorAs(t, u.upgrade(t.Context(), u.Journal()), new(*crus.NodesError))
@@ -266,11 +271,12 @@ func TestBootDuringTheOutageDoesNotReplaceAPowerCycle(t *testing.T) {
 }
 
 func TestOtherScriptFailuresAreNotRepeated(t *testing.T) {
-	for name, failure := range map[string]error{
+	tests := map[string]error{
 		"rejected":      scriptError("scontrol_reboot_nodes error: Invalid user id"),
 		"reply lost":    scriptError("Unable to contact slurm controller (receive failure)"),
 		"may still run": lifecycle.Unknown.Errorf("the connection ended: %s", connectFailure),
-	} {
+	}
+	for name, failure := range tests {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				u := newScriptedUpgrade(t, 1)
@@ -285,17 +291,19 @@ func TestOtherScriptFailuresAreNotRepeated(t *testing.T) {
 }
 
 func TestWaitForSlurmctldIsBounded(t *testing.T) {
-	for name, arrange := range map[string]func(*scriptedUpgrade){
+	tests := map[string]func(*scriptedUpgrade){
 		"long outage": func(u *scriptedUpgrade) { u.stopSlurmctldInFirstRun(90 * time.Minute) },
 		"only the script cannot connect": func(u *scriptedUpgrade) {
 			u.session.PollInterval = time.Minute
 			u.cfg.Script = ""
 			u.cfg.Command = func(context.Context, string, string) error { return scriptError(connectFailure) }
 		},
-	} {
+	}
+	for name, arrange := range tests {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				u, began := newScriptedUpgrade(t, 1), time.Now()
+				u := newScriptedUpgrade(t, 1)
+				began := time.Now()
 				arrange(u)
 
 				err := u.upgrade(t.Context(), u.Journal())
@@ -326,10 +334,11 @@ func TestCancelDuringTheOutageSparesTheNode(t *testing.T) {
 // The process dies at each journal write from the script's failure until the script runs again or
 // the session ends. A crash while the script runs leaves its outcome unknown, as always.
 func TestKilledDuringASlurmctldOutage(t *testing.T) {
-	for name, arrange := range map[string]func(*testing.T, *scriptedUpgrade){
+	tests := map[string]func(*testing.T, *scriptedUpgrade){
 		"not requested": func(_ *testing.T, u *scriptedUpgrade) { u.stopSlurmctldInFirstRun(2 * time.Minute) },
 		"requested":     func(t *testing.T, u *scriptedUpgrade) { u.stopSlurmctldAfterFirstRequest(t, 2*time.Minute) },
-	} {
+	}
+	for name, arrange := range tests {
 		for kill, wasKilled := 1, true; wasKilled; kill += level.Sample(2, 1) {
 			t.Run(fmt.Sprintf("%s/write %d", name, kill), func(t *testing.T) {
 				wasKilled = false

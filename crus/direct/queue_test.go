@@ -2,6 +2,7 @@ package direct_test
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 	"sync"
@@ -33,9 +34,11 @@ type queuedUpgrade struct {
 func newQueuedUpgrade(t *testing.T, takes time.Duration) *queuedUpgrade {
 	u := &queuedUpgrade{onFirstCall: func() {}}
 	u.Cluster, u.session = newTestCluster(t, 30)
-	u.session.ID, u.session.UpgradeStepSize = "11111111-1111-4111-8111-111111111111", 30
+	u.session.ID = "11111111-1111-4111-8111-111111111111"
+	u.session.UpgradeStepSize = 30
 	u.Compute().ConfigureSlurm(memcompute.SlurmConfig{HasRebootProgram: true, ResumeTimeout: time.Hour})
 	u.cfg = direct.Config{WLM: u.Slurm(), Journal: u.Journal()}
+
 	var running atomic.Int32
 	u.cfg.Command = func(ctx context.Context, node, image string) error {
 		assert.LessOrEqual(t, running.Add(1), int32(direct.MaxCommands))
@@ -43,11 +46,13 @@ func newQueuedUpgrade(t *testing.T, takes time.Duration) *queuedUpgrade {
 		if u.calls.Add(1) == 1 {
 			u.onFirstCall()
 		}
+
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-time.After(takes):
 		}
+
 		if u.cfg.Power != nil {
 			return nil
 		}
@@ -69,8 +74,11 @@ func TestRestartFailsNoNodeThatOnlyWaitedForItsCommand(t *testing.T) {
 		u.onFirstCall = func() { time.AfterFunc(time.Second, crash) }
 		require.Error(t, u.run(first))
 		begun := int(u.calls.Load())
+
+		err := u.run(t.Context())
+
 		var nodes *crus.NodesError
-		require.ErrorAs(t, u.run(t.Context()), &nodes)
+		require.ErrorAs(t, err, &nodes)
 		require.Len(t, nodes.Failed, begun)
 		require.EqualValues(t, 30, u.calls.Load())
 	})
@@ -91,10 +99,14 @@ func TestUninterruptedShortCommandsSucceed(t *testing.T) {
 func TestPowerOffDoesNotQueueBehindCommands(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		u := newQueuedUpgrade(t, 25*time.Minute)
-		u.cfg.Power, u.cfg.BMC = u.Compute().Power(), newTestConfig(u.Cluster).BMC
-		nodes, boot := u.Compute().Nodes(), direct.New(u.cfg)
+		u.cfg.Power = u.Compute().Power()
+		u.cfg.BMC = newTestConfig(u.Cluster).BMC
+		nodes := u.Compute().Nodes()
+		boot := direct.New(u.cfg)
 		require.NoError(t, u.Slurm().Drain(t.Context(), nodes, "test"))
+
 		require.NoError(t, boot.Start(t.Context(), "r1", "cos", nodes))
+
 		all, err := boot.Status(t.Context(), "r1", nodes)
 		require.NoError(t, err)
 		for _, status := range all {
@@ -105,34 +117,39 @@ func TestPowerOffDoesNotQueueBehindCommands(t *testing.T) {
 
 func TestCancelAndStopSpareNodesThatWaitForASlot(t *testing.T) {
 	for want, send := range cancelAndStop() {
-		synctest.Test(t, func(t *testing.T) {
-			u := newQueuedUpgrade(t, 5*time.Minute)
-			var once sync.Once
-			err := u.run(t.Context(), lifecycle.WithObserver(func(e lifecycle.Event) {
-				request := func() { assert.NoError(t, send(job.New(u.Journal()), t.Context(), e.Job, "test")) }
-				if e.Type == lifecycle.EventWait && strings.Contains(e.Detail, "8 other nodes") {
-					once.Do(func() { time.AfterFunc(time.Minute, request) })
+		t.Run(string(want), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				u := newQueuedUpgrade(t, 5*time.Minute)
+				var once sync.Once
+
+				err := u.run(t.Context(), lifecycle.WithObserver(func(e lifecycle.Event) {
+					request := func() { assert.NoError(t, send(job.New(u.Journal()), t.Context(), e.Job, "test")) }
+					if e.Type == lifecycle.EventWait && strings.Contains(e.Detail, "8 other nodes") {
+						once.Do(func() { time.AfterFunc(time.Minute, request) })
+					}
+				}))
+
+				require.Equal(t, want, lifecycle.StateOf(err), err)
+				require.EqualValues(t, direct.MaxCommands, u.calls.Load())
+				require.Empty(t, u.Compute().GroupMembers("failed"))
+				status, err := job.New(u.Journal()).Get(t.Context(), u.session.ID, job.WithSteps)
+				require.NoError(t, err)
+				require.Len(t, slices.DeleteFunc(status.Hosts, crus.HasBegunReboot), 30-direct.MaxCommands)
+
+				if want == lifecycle.StateOpen {
+					require.NoError(t, job.New(u.Journal()).Continue(t.Context(), u.session.ID))
+					require.NoError(t, u.run(t.Context()))
 				}
-			}))
-			require.Equal(t, want, lifecycle.StateOf(err), err)
-			require.EqualValues(t, 8, u.calls.Load())
-			require.Empty(t, u.Compute().GroupMembers("failed"))
-			status, err := job.New(u.Journal()).Get(t.Context(), u.session.ID, job.WithSteps)
-			require.NoError(t, err)
-			require.Len(t, slices.DeleteFunc(status.Hosts, crus.HasBegunReboot), 22)
-			if want == lifecycle.StateOpen {
-				require.NoError(t, job.New(u.Journal()).Continue(t.Context(), u.session.ID))
-				require.NoError(t, u.run(t.Context()))
-			}
-			for _, node := range u.Compute().Nodes() {
-				state, _ := u.Compute().SlurmState(node)
-				require.Equal(t, "IDLE", state, node)
-			}
+				for _, node := range u.Compute().Nodes() {
+					state, _ := u.Compute().SlurmState(node)
+					require.Equal(t, "IDLE", state, node)
+				}
+			})
 		})
 	}
 }
 
-// startJobsOnWaitingNodes lets somebody resume the nodes that wait for a slot. Each gets a job.
+// startJobsOnWaitingNodes lets someone resume the nodes that wait for a slot. Each gets a job.
 func (u *queuedUpgrade) startJobsOnWaitingNodes(t *testing.T, length time.Duration) {
 	var called sync.Map
 	command := u.cfg.Command
@@ -140,6 +157,7 @@ func (u *queuedUpgrade) startJobsOnWaitingNodes(t *testing.T, length time.Durati
 		called.Store(node, true)
 		return command(ctx, node, image)
 	}
+
 	u.onFirstCall = func() {
 		time.Sleep(time.Minute)
 		for _, node := range u.Compute().Nodes() {
@@ -159,13 +177,16 @@ func TestJobThatBeginsDuringTheWaitForASlotSurvives(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		u := newQueuedUpgrade(t, 5*time.Minute)
 		u.startJobsOnWaitingNodes(t, 30*time.Minute)
+
 		require.NoError(t, u.run(t.Context()))
+
 		require.Empty(t, u.Compute().KilledJobs())
 	})
 }
 
 type jobControl func(*job.Service, context.Context, string, string) error
 
+// cancelAndStop returns the requests that end a session, keyed by the state that they leave.
 func cancelAndStop() map[lifecycle.State]jobControl {
 	return map[lifecycle.State]jobControl{
 		lifecycle.StateCanceled: (*job.Service).Cancel, lifecycle.StateOpen: (*job.Service).Stop,
@@ -176,16 +197,21 @@ func cancelAndStop() map[lifecycle.State]jobControl {
 func TestCancelAndStopSpareNodesThatHaveGotAJob(t *testing.T) {
 	for want, send := range cancelAndStop() {
 		for at, calls := range map[time.Duration]int{20 * time.Minute: 8, 66 * time.Minute: 16} {
-			synctest.Test(t, func(t *testing.T) {
-				u, began := newQueuedUpgrade(t, 5*time.Minute), time.Now()
-				u.startJobsOnWaitingNodes(t, time.Hour)
-				time.AfterFunc(at, func() {
-					assert.NoError(t, send(job.New(u.Journal()), t.Context(), u.session.ID, "test"))
+			t.Run(fmt.Sprintf("%s at %v", want, at), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					u := newQueuedUpgrade(t, 5*time.Minute)
+					began := time.Now()
+					u.startJobsOnWaitingNodes(t, time.Hour)
+					time.AfterFunc(at, func() {
+						assert.NoError(t, send(job.New(u.Journal()), t.Context(), u.session.ID, "test"))
+					})
+
+					err := u.run(t.Context())
+
+					require.Equal(t, want, lifecycle.StateOf(err), err)
+					require.EqualValues(t, calls, u.calls.Load())
+					require.Less(t, time.Since(began), at+15*time.Minute)
 				})
-				err := u.run(t.Context())
-				require.Equal(t, want, lifecycle.StateOf(err), err)
-				require.EqualValues(t, calls, u.calls.Load())
-				require.Less(t, time.Since(began), at+15*time.Minute)
 			})
 		}
 	}
@@ -193,28 +219,34 @@ func TestCancelAndStopSpareNodesThatHaveGotAJob(t *testing.T) {
 
 func TestCancelAndStopSpareNodesThatWaitForAnotherSession(t *testing.T) {
 	for want, send := range cancelAndStop() {
-		synctest.Test(t, func(t *testing.T) {
-			u := newQueuedUpgrade(t, 20*time.Minute)
-			boot, nodes := struct{ crus.Boot }{direct.New(u.cfg)}, u.Compute().Nodes()
-			run := func(id string, nodes []string) error {
-				return crus.Run(t.Context(), crus.Session{
-					ID: id, Boot: boot, WLM: u.Slurm(), Journal: u.Journal(),
-					Spec: crus.Spec{
-						Nodes: strings.Join(nodes, ","), UpgradeStepSize: len(nodes), UpgradeTemplateID: "cos",
-						WorkloadManagerType: "slurm",
-					},
+		t.Run(string(want), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				u := newQueuedUpgrade(t, 20*time.Minute)
+				boot := struct{ crus.Boot }{direct.New(u.cfg)}
+				nodes := u.Compute().Nodes()
+				run := func(id string, nodes []string) error {
+					return crus.Run(t.Context(), crus.Session{
+						ID: id, Boot: boot, WLM: u.Slurm(), Journal: u.Journal(),
+						Spec: crus.Spec{
+							Nodes: strings.Join(nodes, ","), UpgradeStepSize: len(nodes), UpgradeTemplateID: "cos",
+							WorkloadManagerType: "slurm",
+						},
+					})
+				}
+
+				first := make(chan error)
+				go func() { first <- run("first", nodes[:direct.MaxCommands]) }()
+				time.Sleep(time.Minute)
+				time.AfterFunc(5*time.Minute, func() {
+					assert.NoError(t, send(job.New(u.Journal()), t.Context(), "second", "test"))
 				})
-			}
-			first := make(chan error)
-			go func() { first <- run("first", nodes[:direct.MaxCommands]) }()
-			time.Sleep(time.Minute)
-			time.AfterFunc(5*time.Minute, func() {
-				assert.NoError(t, send(job.New(u.Journal()), t.Context(), "second", "test"))
+
+				err := run("second", nodes[direct.MaxCommands:])
+
+				require.NoError(t, <-first)
+				require.Equal(t, want, lifecycle.StateOf(err), err)
+				require.EqualValues(t, direct.MaxCommands, u.calls.Load())
 			})
-			err := run("second", nodes[direct.MaxCommands:])
-			require.NoError(t, <-first)
-			require.Equal(t, want, lifecycle.StateOf(err), err)
-			require.EqualValues(t, direct.MaxCommands, u.calls.Load())
 		})
 	}
 }
@@ -226,10 +258,13 @@ func TestStopAfterARestartSparesNodesThatHaveGotAJob(t *testing.T) {
 		first, crash := context.WithTimeout(t.Context(), 20*time.Minute)
 		defer crash()
 		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(u.run(first)))
+
 		time.AfterFunc(10*time.Minute, func() {
 			assert.NoError(t, job.New(u.Journal()).Stop(t.Context(), u.session.ID, "test"))
 		})
+
 		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(u.run(t.Context())))
+
 		require.EqualValues(t, direct.MaxCommands, u.calls.Load())
 	})
 }

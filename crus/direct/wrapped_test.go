@@ -46,30 +46,36 @@ func wrapFields(t *testing.T, pointer any) {
 func traceSession(t *testing.T, boot string, prepare func(*testing.T, any)) map[string]bool {
 	calls := map[string]bool{}
 	synctest.Test(t, func(t *testing.T) {
-		w, session := newTestCluster(t, 1)
-		w.Compute().CreateBOSTemplate("cos", "all")
-		cfg := newTestConfig(w)
+		cluster, session := newTestCluster(t, 1)
+		cluster.Compute().CreateBOSTemplate("cos", "all")
+		cfg := newTestConfig(cluster)
 		prepare(t, &cfg)
-		session.Boot = map[string]crus.Boot{"BOS": w.BOS(), "direct": direct.New(cfg)}[boot]
-		session.Journal = w.Journal()
+		session.Boot = map[string]crus.Boot{"BOS": cluster.BOS(), "direct": direct.New(cfg)}[boot]
+		session.Journal = cluster.Journal()
 		prepare(t, &session)
+
 		var mu sync.Mutex
-		w.OnCall(func(call fakes.Call) error {
+		cluster.OnCall(func(call fakes.Call) error {
 			mu.Lock()
 			defer mu.Unlock()
 			calls[fmt.Sprintf("%s: %v on %s", call.By.Step, call.Op, call.Host)] = true
 			return nil
 		}, nil)
+
 		require.NoError(t, crus.Run(t.Context(), session))
-		require.Equal(t, 1, w.Compute().BootCount(w.Compute().Nodes()[0]))
+		require.Equal(t, 1, cluster.Compute().BootCount(cluster.Compute().Nodes()[0]))
 	})
 	return calls
 }
 
 func TestWrappedTransportsGetTheSameCalls(t *testing.T) {
 	for _, boot := range []string{"BOS", "direct"} {
-		bare := traceSession(t, boot, func(*testing.T, any) {})
-		require.NotEmpty(t, bare, boot)
-		require.Equal(t, bare, traceSession(t, boot, wrapFields), boot)
+		t.Run(boot, func(t *testing.T) {
+			bare := traceSession(t, boot, func(*testing.T, any) {})
+			wrapped := traceSession(t, boot, wrapFields)
+
+			require.NotEmpty(t, bare)
+			require.Equal(t, bare, wrapped)
+		})
 	}
 }
