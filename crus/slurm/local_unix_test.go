@@ -22,6 +22,7 @@ func TestLocalEndsTheChildrenOfAScript(t *testing.T) {
 	require.NoError(t, syscall.Mkfifo(fifo, 0o600))
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
+
 	ended := make(chan error, 1)
 	go func() {
 		_, err := slurm.Local{}.Run(ctx, lifecycle.Node{}, lifecycle.Command{
@@ -33,9 +34,11 @@ func TestLocalEndsTheChildrenOfAScript(t *testing.T) {
 	child, err := os.Open(fifo) // returns when the child runs
 	require.NoError(t, err)
 	defer child.Close()
+
 	cancel()
-	said, err := io.ReadAll(child)
+
+	output, err := io.ReadAll(child)
 	require.NoError(t, err)
-	require.Empty(t, string(said))
+	require.Empty(t, string(output))
 	require.ErrorIs(t, <-ended, lifecycle.Unknown)
 }

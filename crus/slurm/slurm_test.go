@@ -5,6 +5,7 @@ import (
 	"context"
 	"io"
 	"os"
+	"slices"
 	"testing"
 	"time"
 
@@ -21,7 +22,7 @@ type cannedRunner struct {
 	out, err      string
 	version, jobs string // of scontrol --version, and of squeue
 	config        string // of scontrol show config
-	asked         [][]string
+	calls         [][]string
 }
 
 func (r *cannedRunner) Run(_ context.Context, _ lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
@@ -36,7 +37,8 @@ func (r *cannedRunner) Run(_ context.Context, _ lifecycle.Node, cmd lifecycle.Co
 		_, _ = io.WriteString(cmd.Stdout, r.jobs)
 		return lifecycle.Result{}, nil
 	}
-	r.asked = append(r.asked, cmd.Args)
+
+	r.calls = append(r.calls, cmd.Args)
 	_, _ = io.WriteString(cmd.Stdout, r.out)
 	if r.err != "" {
 		return lifecycle.Result{}, &lifecycle.Error{
@@ -48,10 +50,12 @@ func (r *cannedRunner) Run(_ context.Context, _ lifecycle.Node, cmd lifecycle.Co
 
 // Lines of Slurm 22.05.8, shortened between the fields.
 func TestNodes(t *testing.T) {
-	const head, tail = "NodeName=n1 Arch=x86_64 OS=Linux 6.1 #1 SMP  RealMemory=1 ",
-		" ThreadsPerCore=1 Partitions=batch  BootTime=2026-12-17T19:59:33 SlurmdStartTime=2026-12-17T20:03:39"
+	const (
+		head = "NodeName=n1 Arch=x86_64 OS=Linux 6.1 #1 SMP  RealMemory=1 "
+		tail = " ThreadsPerCore=1 Partitions=batch  BootTime=2026-12-17T19:59:33 SlurmdStartTime=2026-12-17T20:03:39"
+	)
 	booted := time.Date(2026, 12, 17, 19, 59, 33, 0, time.UTC)
-	for _, tt := range []struct {
+	tests := []struct {
 		line string
 		want crus.Node
 	}{
@@ -87,29 +91,38 @@ func TestNodes(t *testing.T) {
 		{"NodeName=n1 State=IDLE+POWERING_DOWN", crus.Node{State: "IDLE+POWERING_DOWN", Asleep: true}},
 		{"NodeName=n1 State=MIXED+POWER_DOWN", crus.Node{State: "MIXED+POWER_DOWN", Busy: true, Responding: true}},
 		{head + "State=UNKNOWN BootTime=None", crus.Node{State: "UNKNOWN"}},
-	} {
-		tt.want.Name = "n1"
-		s := &cannedRunner{out: tt.line + "\n"}
-		nodes, err := slurm.New(slurm.Config{Runner: s}).NodeStates(t.Context(), []string{"n1"})
-		require.NoError(t, err)
-		require.Equal(t, []crus.Node{tt.want}, nodes, tt.line)
+	}
+	for _, tt := range tests {
+		t.Run(tt.want.State, func(t *testing.T) {
+			tt.want.Name = "n1"
+			runner := &cannedRunner{out: tt.line + "\n"}
+
+			nodes, err := slurm.New(slurm.Config{Runner: runner}).NodeStates(t.Context(), []string{"n1"})
+
+			require.NoError(t, err)
+			require.Equal(t, []crus.Node{tt.want}, nodes, tt.line)
+		})
 	}
 }
 
 func TestIdleNodeWithAJob(t *testing.T) {
-	s := &cannedRunner{out: "NodeName=n1 State=IDLE\nNodeName=n3 State=IDLE\n", jobs: "n[0-2]/SUSPENDED/7\n"}
-	nodes, err := slurm.New(slurm.Config{Runner: s}).NodeStates(t.Context(), []string{"n1", "n3"})
+	runner := &cannedRunner{out: "NodeName=n1 State=IDLE\nNodeName=n3 State=IDLE\n", jobs: "n[0-2]/SUSPENDED/7\n"}
+
+	nodes, err := slurm.New(slurm.Config{Runner: runner}).NodeStates(t.Context(), []string{"n1", "n3"})
+
 	require.NoError(t, err)
 	require.True(t, nodes[0].Busy && !nodes[0].Idle, "%+v", nodes[0])
 	require.True(t, nodes[1].Idle)
 }
 
 func TestCompletingJobsAreNamed(t *testing.T) {
-	s := &cannedRunner{
+	runner := &cannedRunner{
 		out:  "NodeName=n1 State=MIXED+COMPLETING\nNodeName=n2 State=IDLE+COMPLETING+DRAIN\n",
 		jobs: "n1/RUNNING/40\nn[1-2]/COMPLETING/41\nn2/COMPLETING/42_7\n/COMPLETING/43\n",
 	}
-	nodes, err := slurm.New(slurm.Config{Runner: s}).NodeStates(t.Context(), []string{"n1", "n2"})
+
+	nodes, err := slurm.New(slurm.Config{Runner: runner}).NodeStates(t.Context(), []string{"n1", "n2"})
+
 	require.NoError(t, err)
 	require.Equal(t, "41", nodes[0].CompletingJobs)
 	require.Equal(t, "41,42_7", nodes[1].CompletingJobs)
@@ -118,78 +131,109 @@ func TestCompletingJobsAreNamed(t *testing.T) {
 func TestSettings(t *testing.T) {
 	const defaults = "RebootProgram           = (null)\nResumeTimeout           = 60 sec\nReturnToService         = 0\n"
 	const changed = "RebootProgram = /sbin/reboot\nResumeTimeout = INFINITE\nReturnToService = 2\n"
-	for _, tt := range []struct {
-		config, probe string
-		want          crus.WLMSettings
-		wantKind      lifecycle.Kind
+	tests := map[string]struct {
+		config   string
+		probe    string // the error of the permission probe
+		want     crus.WLMSettings
+		wantKind lifecycle.Kind
 	}{
-		{defaults, "Invalid node name specified", crus.WLMSettings{MayChangeNodes: true, RebootTimeout: time.Minute}, ""},
-		{changed, "Invalid user id", crus.WLMSettings{CanReboot: true, ResumesBootedNodes: true}, ""},
-		{defaults, "something else", crus.WLMSettings{RebootTimeout: time.Minute}, lifecycle.Internal},
-		{"", "Invalid node name specified", crus.WLMSettings{}, lifecycle.Internal},
-	} {
-		runner := &cannedRunner{config: tt.config, err: tt.probe}
-		got, err := slurm.New(slurm.Config{Runner: runner}).Settings(t.Context())
-		require.Equal(t, tt.wantKind, lifecycle.KindOf(err), tt.probe)
-		require.Equal(t, tt.want, got, tt.probe)
+		"defaults": {
+			config: defaults,
+			probe:  "Invalid node name specified",
+			want:   crus.WLMSettings{MayChangeNodes: true, RebootTimeout: time.Minute},
+		},
+		"unprivileged user": {
+			config: changed,
+			probe:  "Invalid user id",
+			want:   crus.WLMSettings{CanReboot: true, ResumesBootedNodes: true},
+		},
+		"unknown error": {
+			config:   defaults,
+			probe:    "something else",
+			want:     crus.WLMSettings{RebootTimeout: time.Minute},
+			wantKind: lifecycle.Internal,
+		},
+		"empty configuration": {
+			probe:    "Invalid node name specified",
+			want:     crus.WLMSettings{},
+			wantKind: lifecycle.Internal,
+		},
+	}
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			runner := &cannedRunner{config: tt.config, err: tt.probe}
+
+			got, err := slurm.New(slurm.Config{Runner: runner}).Settings(t.Context())
+
+			require.Equal(t, tt.wantKind, lifecycle.KindOf(err), tt.probe)
+			require.Equal(t, tt.want, got, tt.probe)
+		})
 	}
 }
 
 func TestOldVersionsAreRefusedByName(t *testing.T) {
-	_, err := slurm.New(slurm.Config{Runner: &cannedRunner{version: "slurm 21.08.8-2"}}).NodeStates(t.Context(),
-		[]string{"n1"})
+	wlm := slurm.New(slurm.Config{Runner: &cannedRunner{version: "slurm 21.08.8-2"}})
+
+	_, err := wlm.NodeStates(t.Context(), []string{"n1"})
+
 	require.ErrorIs(t, err, lifecycle.Invalid)
 	require.ErrorContains(t, err, "21.08.8")
 }
 
 func TestErrors(t *testing.T) {
-	for text, want := range map[string]struct{ read, write lifecycle.Kind }{
+	tests := map[string]struct{ read, write lifecycle.Kind }{
 		"slurm_load_node error: Unable to contact slurm controller (connect failure)": {
-			lifecycle.Unavailable, lifecycle.Unavailable,
+			read:  lifecycle.Unavailable,
+			write: lifecycle.Unavailable,
 		},
 		"slurm_update error: Socket timed out on send/recv operation": {
-			lifecycle.Unavailable, lifecycle.Unknown,
+			read:  lifecycle.Unavailable,
+			write: lifecycle.Unknown,
 		},
 		"slurm_load_partitions error: Unexpected missing socket error": {
-			lifecycle.Unavailable, lifecycle.Unknown,
+			read:  lifecycle.Unavailable,
+			write: lifecycle.Unknown,
 		},
-		"slurm_update error: Invalid user id": {
-			lifecycle.Denied, lifecycle.Denied,
-		},
+		"slurm_update error: Invalid user id": {read: lifecycle.Denied, write: lifecycle.Denied},
 		"slurm_update error: Protocol authentication error": {
-			lifecycle.Unavailable, lifecycle.Unavailable,
+			read:  lifecycle.Unavailable,
+			write: lifecycle.Unavailable,
 		},
-		"slurm_update error: Invalid node name specified": {
-			lifecycle.NotFound, lifecycle.NotFound,
-		},
-		"something else": {lifecycle.Internal, lifecycle.Internal},
-	} {
-		c := slurm.New(slurm.Config{Runner: &cannedRunner{err: text}})
-		_, err := c.NodeStates(t.Context(), []string{"n1"})
-		require.Equal(t, want.read, lifecycle.KindOf(err), text)
-		require.Equal(t, want.write, lifecycle.KindOf(c.Drain(t.Context(), []string{"n1"}, "x")), text)
+		"slurm_update error: Invalid node name specified": {read: lifecycle.NotFound, write: lifecycle.NotFound},
+		"something else": {read: lifecycle.Internal, write: lifecycle.Internal},
+	}
+	for text, want := range tests {
+		t.Run(text, func(t *testing.T) {
+			wlm := slurm.New(slurm.Config{Runner: &cannedRunner{err: text}})
+
+			_, readErr := wlm.NodeStates(t.Context(), []string{"n1"})
+			writeErr := wlm.Drain(t.Context(), []string{"n1"}, "x")
+
+			require.Equal(t, want.read, lifecycle.KindOf(readErr))
+			require.Equal(t, want.write, lifecycle.KindOf(writeErr))
+		})
 	}
 }
 
 // scontrol expands some names to many nodes, so such names must be refused. The names of 10,000
 // nodes do not fit into one argument.
 func TestOnlyNamedNodes(t *testing.T) {
-	s := &cannedRunner{}
-	c := slurm.New(slurm.Config{Runner: s})
+	runner := &cannedRunner{}
+	wlm := slurm.New(slurm.Config{Runner: runner})
+
 	for _, name := range []string{"ALL", "all", "n[1-9]", "n1,n2", "-o", "n 1"} {
-		require.ErrorIs(t, c.Drain(t.Context(), []string{name}, "x"), lifecycle.Invalid, name)
+		require.ErrorIs(t, wlm.Drain(t.Context(), []string{name}, "x"), lifecycle.Invalid, name)
 	}
-	require.NoError(t, c.Resume(t.Context(), nil))
-	require.Empty(t, s.asked)
-	many := make([]string, 10_000)
-	for i := range many {
-		many[i] = "x1000c0s0b0n0"
-	}
-	require.NoError(t, c.Drain(t.Context(), many[:500], "x"))
-	require.Len(t, s.asked, 1, "one call for 500 nodes")
-	require.NoError(t, c.Drain(t.Context(), many, "x"))
-	require.Len(t, s.asked, 3)
-	require.Less(t, len(s.asked[1][1]), 128<<10)
+	require.NoError(t, wlm.Resume(t.Context(), nil))
+	require.Empty(t, runner.calls)
+
+	many := slices.Repeat([]string{"x1000c0s0b0n0"}, 10_000)
+	require.NoError(t, wlm.Drain(t.Context(), many[:500], "x"))
+	require.Len(t, runner.calls, 1, "one call for 500 nodes")
+
+	require.NoError(t, wlm.Drain(t.Context(), many, "x"))
+	require.Len(t, runner.calls, 3)
+	require.Less(t, len(runner.calls[1][1]), 128<<10)
 }
 
 // The script runs on a real shell.
@@ -200,6 +244,8 @@ func TestLocal(t *testing.T) {
 printf '%s|' "$TZ" "$@" >&2
 exit 1
 `), 0o755))
+
 	err := slurm.New(slurm.Config{}).Drain(t.Context(), []string{"n1", "n2"}, `it's "$HOME"`)
+
 	require.ErrorContains(t, err, `exit status 1: UTC|update|NodeName=n1,n2|State=DRAIN|Reason=it's "$HOME"|`)
 }
