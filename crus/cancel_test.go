@@ -17,39 +17,49 @@ import (
 	"github.com/ncnkit/lifecycle/job"
 )
 
-// A node is finished once its reboot was requested. Up to then, the node is left alone.
+// A node's upgrade is completed once its reboot was requested. Until then, the node is left alone.
 func TestCancelAndStopAtEachStep(t *testing.T) {
-	for _, c := range []struct {
+	tests := []struct {
 		step        string
-		delay       time.Duration
+		delay       time.Duration // from the start of the step to the request
 		isCommitted bool
 	}{
-		{"record", 0, false}, {"drain", 0, false}, {"reboot", 0, false}, {"reboot", time.Nanosecond, false},
-		{"boot", 0, true}, {"verify", 0, true}, {"resume", 0, true}, {"cleanup", 0, true},
-	} {
-		for want, send := range map[lifecycle.State]func(*job.Service, context.Context, string, string) error{
-			lifecycle.StateCanceled: (*job.Service).Cancel, lifecycle.StateOpen: (*job.Service).Stop,
-		} {
-			t.Run(fmt.Sprint(c.step, "+", c.delay, "/", want), func(t *testing.T) {
+		{step: "record"},
+		{step: "drain"},
+		{step: "reboot"},
+		{step: "reboot", delay: time.Nanosecond},
+		{step: "boot", isCommitted: true},
+		{step: "verify", isCommitted: true},
+		{step: "resume", isCommitted: true},
+		{step: "cleanup", isCommitted: true},
+	}
+	requests := map[lifecycle.State]func(*job.Service, context.Context, string, string) error{
+		lifecycle.StateCanceled: (*job.Service).Cancel, lifecycle.StateOpen: (*job.Service).Stop,
+	}
+	for _, tt := range tests {
+		for want, send := range requests {
+			t.Run(fmt.Sprint(tt.step, "+", tt.delay, "/", want), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					w, compute := newTestCluster(t, 2)
-					s := newTestSession(w)
-					s.UpgradeStepSize = 1
+					cluster, compute := newTestCluster(t, 2)
+					session := newTestSession(cluster)
+					session.UpgradeStepSize = 1
 					var once sync.Once
-					err := runSession(t, w, s, lifecycle.WithObserver(func(e lifecycle.Event) {
-						request := func() { assert.NoError(t, send(job.New(w.Journal()), t.Context(), e.Job, "test")) }
+
+					err := runSession(t, cluster, session, lifecycle.WithObserver(func(e lifecycle.Event) {
+						request := func() { assert.NoError(t, send(job.New(cluster.Journal()), t.Context(), e.Job, "test")) }
 						switch {
-						case e.Type != lifecycle.EventStep || e.Step != c.step:
-						case c.delay == 0:
+						case e.Type != lifecycle.EventStep || e.Step != tt.step:
+						case tt.delay == 0:
 							once.Do(request)
 						default:
-							once.Do(func() { time.AfterFunc(c.delay, request) })
+							once.Do(func() { time.AfterFunc(tt.delay, request) })
 						}
 					}))
+
 					require.Equal(t, want, lifecycle.StateOf(err), err)
 					require.Empty(t, compute.GroupMembers("failed"))
 					for i, node := range compute.Nodes() {
-						isUpgraded := c.isCommitted && i == 0
+						isUpgraded := tt.isCommitted && i == 0
 						require.Equal(t, isUpgraded, compute.LastBootedImage(node) == "cos-2.5", node)
 						if state, _ := compute.SlurmState(node); isUpgraded || want == lifecycle.StateCanceled {
 							require.Equal(t, "IDLE", state, node)
@@ -62,38 +72,43 @@ func TestCancelAndStopAtEachStep(t *testing.T) {
 	}
 }
 
-// The intent of the reboot is recorded, but the boot service has not got the request.
+// The intent of the reboot is recorded, but the boot service has not received the request.
 func TestCancelSparesANodeWhoseRequestHasFailed(t *testing.T) {
 	for _, isRestarted := range []bool{false, true} {
-		synctest.Test(t, func(t *testing.T) {
-			w, compute := newTestCluster(t, 1)
-			s := withJournal(newTestSession(w), w.Journal())
-			s.ID = "j"
-			first, crash := context.WithCancel(t.Context())
-			defer crash()
-			var once sync.Once
-			w.OnCall(func(call fakes.Call) (err error) {
-				if call.Op == fakes.BOSStart {
-					once.Do(func() {
-						if err = job.New(w.Journal()).Cancel(t.Context(), "j", "test"); err == nil {
-							err = lifecycle.Unavailable
-						}
-						if isRestarted {
-							crash()
-						}
-					})
+		t.Run(fmt.Sprintf("restarted=%t", isRestarted), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				cluster, compute := newTestCluster(t, 1)
+				session := withJournal(newTestSession(cluster), cluster.Journal())
+				session.ID = "j"
+				first, crash := context.WithCancel(t.Context())
+				defer crash()
+
+				var once sync.Once
+				cluster.OnCall(func(call fakes.Call) (err error) {
+					if call.Op == fakes.BOSStart {
+						once.Do(func() {
+							if err = job.New(cluster.Journal()).Cancel(t.Context(), "j", "test"); err == nil {
+								err = lifecycle.Unavailable
+							}
+							if isRestarted {
+								crash()
+							}
+						})
+					}
+					return err
+				}, nil)
+
+				err := crus.Run(first, session)
+				if isRestarted {
+					err = crus.Run(t.Context(), session)
 				}
-				return err
-			}, nil)
-			err := crus.Run(first, s)
-			if isRestarted {
-				err = crus.Run(t.Context(), s)
-			}
-			require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(err), err)
-			node := compute.Nodes()[0]
-			require.NotEqual(t, "cos-2.5", compute.LastBootedImage(node))
-			state, _ := compute.SlurmState(node)
-			require.Equal(t, "IDLE", state)
+
+				require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(err), err)
+				node := compute.Nodes()[0]
+				require.NotEqual(t, "cos-2.5", compute.LastBootedImage(node))
+				state, _ := compute.SlurmState(node)
+				require.Equal(t, "IDLE", state)
+			})
 		})
 	}
 }

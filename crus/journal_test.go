@@ -14,12 +14,13 @@ import (
 )
 
 func TestInterruptedSessionWithoutAJournalStrandsNoNode(t *testing.T) {
-	for name, run := range map[string]func(context.Context, crus.Session) error{
+	tests := map[string]func(context.Context, crus.Session) error{
 		"Run": func(ctx context.Context, s crus.Session) error { return crus.Run(ctx, s) },
 		"Kind": func(ctx context.Context, s crus.Session) error {
 			return job.New(nil, crus.Kind(s)).Run(ctx, s.Spec)
 		},
-	} {
+	}
+	for name, run := range tests {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				cluster, compute := newTestCluster(t, 4)

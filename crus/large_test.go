@@ -2,6 +2,7 @@ package crus_test
 
 import (
 	"context"
+	"fmt"
 	"math/rand/v2"
 	"runtime"
 	"runtime/metrics"
@@ -25,11 +26,16 @@ func TestTenThousandNodes(t *testing.T) {
 	level.SkipUnlessFull(t, "simulates a large cluster")
 
 	for _, order := range []crus.Order{crus.OrderSteps, crus.OrderAsFree} {
-		t.Run(string(order), func(t *testing.T) { require.Less(t, upgradeTenThousandNodes(t, order, 0), uint64(200)) })
+		t.Run(string(order), func(t *testing.T) {
+			const noJobs = 0
+			peakMiB := upgradeTenThousandNodes(t, order, noJobs)
+
+			require.Less(t, peakMiB, uint64(200))
+		})
 	}
 }
 
-// TestCostOfDrainingAllNodes tells the figures for the worst case: 10,000 runs are open at once,
+// TestCostOfDrainingAllNodes logs the figures for the worst case: 10,000 runs are open at once,
 // because all nodes have jobs, and MaxDraining lets all of them drain.
 func TestCostOfDrainingAllNodes(t *testing.T) {
 	level.SkipUnlessFull(t, "simulates a large cluster")
@@ -43,22 +49,26 @@ func upgradeTenThousandNodes(t *testing.T, order crus.Order, jobs time.Duration)
 	start := time.Now()
 	var most uint64
 	synctest.Test(t, func(t *testing.T) {
-		w, c := newTestCluster(t, 10_000)
-		s := newTestSession(w)
-		s.UpgradeStepSize, s.Order = 500, order
+		cluster, compute := newTestCluster(t, 10_000)
+		session := newTestSession(cluster)
+		session.UpgradeStepSize = 500
+		session.Order = order
 		if jobs > 0 {
-			s.MaxDraining = 10_000
+			session.MaxDraining = 10_000
 		}
-		c.KeepAllNodesBusy(jobs)
+		compute.KeepAllNodesBusy(jobs)
+
 		sample := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/memory/classes/heap/stacks:bytes"}}
-		require.NoError(t, runSession(t, w, s, lifecycle.WithObserver(func(e lifecycle.Event) {
+		require.NoError(t, runSession(t, cluster, session, lifecycle.WithObserver(func(e lifecycle.Event) {
 			if e.Type == lifecycle.EventEnd {
 				metrics.Read(sample)
 				most = max(most, sample[0].Value.Uint64()+sample[1].Value.Uint64())
 			}
 		})))
-		require.Empty(t, c.KilledJobs())
+
+		require.Empty(t, compute.KilledJobs())
 	})
+
 	t.Logf("%s: %v, at most %d MiB of live heap and stacks", t.Name(), time.Since(start), most>>20)
 	return most >> 20
 }
@@ -78,7 +88,8 @@ func generateJobMix(seed uint64, limit float64, width int) (all jobEnds) {
 		var ends []float64
 		for at := -500.0; at < 1000; {
 			i, _ := slices.BinarySearch([]float64{.5, .8, .97}, r.Float64())
-			if at += min(limit, edges[i]+r.Float64()*(edges[i+1]-edges[i])); at > 0 {
+			at += min(limit, edges[i]+r.Float64()*(edges[i+1]-edges[i]))
+			if at > 0 {
 				ends = append(ends, at)
 			}
 		}
@@ -105,24 +116,25 @@ type idleMeter struct {
 }
 
 // startJobs runs jobs on a node that end at these hours.
-func (m *idleMeter) startJobs(x string, ends []float64) {
+func (m *idleMeter) startJobs(node string, ends []float64) {
 	var lengths []time.Duration
 	last := time.Since(m.began).Hours()
 	for _, end := range ends {
 		lengths = append(lengths, time.Duration((end-last)*float64(time.Hour)))
 		last = end
 	}
-	m.ends[x] = ends
-	m.compute.RunJobs(x, lengths...)
+	m.ends[node] = ends
+	m.compute.RunJobs(node, lengths...)
 }
 
 func (m *idleMeter) Drain(ctx context.Context, nodes []string, reason string) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for _, x := range nodes {
+
+	for _, node := range nodes {
 		freeAt := time.Since(m.began).Hours()
-		if i, _ := slices.BinarySearch(m.ends[x], freeAt); i < len(m.ends[x]) {
-			freeAt = m.ends[x][i]
+		if i, _ := slices.BinarySearch(m.ends[node], freeAt); i < len(m.ends[node]) {
+			freeAt = m.ends[node][i]
 		}
 		m.hours -= freeAt
 	}
@@ -132,17 +144,18 @@ func (m *idleMeter) Drain(ctx context.Context, nodes []string, reason string) er
 func (m *idleMeter) Resume(ctx context.Context, nodes []string) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	m.hours += time.Since(m.began).Hours() * float64(len(nodes))
-	for _, x := range nodes {
-		if m.compute.BootCount(x) > 0 {
+	for _, node := range nodes {
+		if m.compute.BootCount(node) > 0 {
 			continue
 		}
 		m.returns++
 		time.AfterFunc(2*time.Second, func() { // when the node responds again
 			m.mu.Lock()
 			defer m.mu.Unlock()
-			next, _ := slices.BinarySearch(m.ends[x], time.Since(m.began).Hours())
-			m.startJobs(x, m.ends[x][next:])
+			next, _ := slices.BinarySearch(m.ends[node], time.Since(m.began).Hours())
+			m.startJobs(node, m.ends[node][next:])
 		})
 	}
 	return m.WLM.Resume(ctx, nodes)
@@ -151,18 +164,22 @@ func (m *idleMeter) Resume(ctx context.Context, nodes []string) error {
 // measureUpgrade returns the hours that a session takes under a load, its idle node-hours, and how
 // often it returns a node to service for lack of room.
 func measureUpgrade(t *testing.T, load jobEnds, maxDraining int) (makespan, idle float64, returns int) {
-	runWithBMCs(t, costNodes, costStep, func(t *testing.T, c *scenario) {
-		meter := &idleMeter{WLM: c.s.WLM, compute: c.Admin, began: time.Now(), ends: map[string][]float64{}}
-		for i, x := range c.nodes {
-			c.SetBootTime(x, rebootTime-postTime)
-			meter.startJobs(x, load[i])
+	runWithBMCs(t, size{nodes: costNodes, step: costStep}, func(t *testing.T, sc *scenario) {
+		meter := &idleMeter{WLM: sc.session.WLM, compute: sc.Admin, began: time.Now(), ends: map[string][]float64{}}
+		for i, node := range sc.nodes {
+			sc.SetBootTime(node, rebootTime-postTime)
+			meter.startJobs(node, load[i])
 		}
-		c.s.WLM = meter
-		c.s.MaxDraining = maxDraining
-		c.s.PollInterval = time.Minute
-		require.NoError(t, c.runSession())
-		require.Empty(t, c.KilledJobs())
-		makespan, idle, returns = time.Since(meter.began).Hours(), meter.hours, meter.returns
+		sc.session.WLM = meter
+		sc.session.MaxDraining = maxDraining
+		sc.session.PollInterval = time.Minute
+
+		require.NoError(t, sc.runSession())
+
+		require.Empty(t, sc.KilledJobs())
+		makespan = time.Since(meter.began).Hours()
+		idle = meter.hours
+		returns = meter.returns
 	})
 	return makespan, idle, returns
 }
@@ -175,27 +192,35 @@ func TestCost(t *testing.T) {
 
 	oneJob := make(jobEnds, costNodes)
 	oneJob[0] = []float64{72}
-	for _, load := range []struct {
+	tests := []struct {
 		name string
 		ends jobEnds
 	}{
-		{"one 3-day job", oneJob}, {"72 h limit, seed 1", generateJobMix(1, 72, 1)},
+		{"one 3-day job", oneJob},
+		{"72 h limit, seed 1", generateJobMix(1, 72, 1)},
 		{"72 h limit, seed 2", generateJobMix(2, 72, 1)},
-		{"72 h limit, seed 3", generateJobMix(3, 72, 1)}, {"24 h limit, 8 nodes a job", generateJobMix(1, 24, 8)},
+		{"72 h limit, seed 3", generateJobMix(3, 72, 1)},
+		{"24 h limit, 8 nodes a job", generateJobMix(1, 24, 8)},
 		{"24 h limit, 128 nodes a job", generateJobMix(1, 24, 128)},
-	} {
-		idealTime, idealIdle := 0.0, costNodes*rebootTime.Hours()
+	}
+	for _, load := range tests {
+		idealTime := 0.0
+		idealIdle := costNodes * rebootTime.Hours()
 		for _, ends := range load.ends {
 			if len(ends) > 0 {
 				idealTime = max(idealTime, ends[0]+rebootTime.Hours())
 			}
 		}
+
 		for _, maxDraining := range []int{0, costNodes} {
-			makespan, idle, returns := measureUpgrade(t, load.ends, maxDraining)
-			t.Logf("%s, max_draining %d: makespan %.1f h, %.2f times the ideal; %.1f idle node-hours, %.2f times "+
-				"the ideal; %d returns", load.name, maxDraining, makespan, makespan/idealTime, idle, idle/idealIdle, returns)
-			require.Less(t, idle, 2.5*idealIdle, "a node waits for at most one boot of others")
-			require.Less(t, makespan, 1.15*idealTime, load.name)
+			t.Run(fmt.Sprintf("%s, max_draining %d", load.name, maxDraining), func(t *testing.T) {
+				makespan, idle, returns := measureUpgrade(t, load.ends, maxDraining)
+
+				t.Logf("makespan %.1f h, %.2f times the ideal; %.1f idle node-hours, %.2f times the ideal; %d returns",
+					makespan, makespan/idealTime, idle, idle/idealIdle, returns)
+				require.Less(t, idle, 2.5*idealIdle, "a node waits for at most one boot of others")
+				require.Less(t, makespan, 1.15*idealTime, load.name)
+			})
 		}
 	}
 }

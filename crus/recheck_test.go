@@ -17,31 +17,33 @@ func TestComputeNodeThatNeverPassedIsNotUpgraded(t *testing.T) {
 	for _, order := range []crus.Order{crus.OrderAsFree, crus.OrderSteps} {
 		for _, how := range []string{"resumed", "drained"} {
 			t.Run(string(order)+"/"+how, func(t *testing.T) {
-				runScenario(t, 2, 2, func(t *testing.T, c *scenario) {
-					healthy, sick := c.nodes[0], c.nodes[1]
+				runScenario(t, size{nodes: 2, step: 2}, func(t *testing.T, sc *scenario) {
+					healthy, sick := sc.nodes[0], sc.nodes[1]
 					faults := map[string]error{sick: errors.New("a GPU is missing")}
-					c.s.Order = order
-					c.s.Image = func(_ context.Context, x string) (string, error) { return c.LastBootedImage(x), nil }
-					c.s.Health = func(_ context.Context, x string) error { return faults[x] }
+					sc.session.Order = order
+					sc.session.Image = func(_ context.Context, node string) (string, error) { return sc.LastBootedImage(node), nil }
+					sc.session.Health = func(_ context.Context, node string) error { return faults[node] }
 					run := func() error {
 						time.Sleep(time.Hour)
-						c.CreateGroup("failed")
-						return crus.Run(t.Context(), c.s)
+						sc.CreateGroup("failed")
+						return crus.Run(t.Context(), sc.session)
 					}
+
 					if how == "drained" {
-						c.Drain(sick, "ticket 4711")
+						sc.Drain(sick, "ticket 4711")
 					}
 					requireFailed(t, run(), sick)
+
 					if how == "resumed" {
-						require.NoError(t, c.s.WLM.Resume(t.Context(), []string{sick}))
+						require.NoError(t, sc.session.WLM.Resume(t.Context(), []string{sick}))
 					}
 					requireFailed(t, run(), sick)
-					require.Equal(t, []string{sick}, c.outOfServiceNodes())
+					require.Equal(t, []string{sick}, sc.outOfServiceNodes())
 
 					clear(faults)
 					require.NoError(t, run())
-					c.requireBoots(1, healthy)
-					require.Equal(t, how == "drained", len(c.outOfServiceNodes()) == 1)
+					sc.requireBoots(1, healthy)
+					require.Equal(t, how == "drained", len(sc.outOfServiceNodes()) == 1)
 				})
 			})
 		}
@@ -50,30 +52,35 @@ func TestComputeNodeThatNeverPassedIsNotUpgraded(t *testing.T) {
 
 func TestUnhealthyNodesWithTheImageDoNotStopTheOthers(t *testing.T) {
 	for _, order := range []crus.Order{crus.OrderAsFree, crus.OrderSteps} {
-		runWithBMCs(t, 4, 1, func(t *testing.T, c *scenario) {
-			c.s.Order, c.s.UpgradeTemplateID = order, "v2"
-			c.s.Image = func(_ context.Context, x string) (string, error) {
-				if x == c.nodes[0] || c.BootCount(x) > 0 {
-					return "v2", nil
+		t.Run(string(order), func(t *testing.T) {
+			runWithBMCs(t, size{nodes: 4, step: 1}, func(t *testing.T, sc *scenario) {
+				sc.session.Order = order
+				sc.session.UpgradeTemplateID = "v2"
+				sc.session.Image = func(_ context.Context, node string) (string, error) {
+					if node == sc.nodes[0] || sc.BootCount(node) > 0 {
+						return "v2", nil
+					}
+					return "v1", nil
 				}
-				return "v1", nil
-			}
-			c.s.Health = func(ctx context.Context, x string) error {
-				if x == c.nodes[0] {
-					<-ctx.Done()
+				sc.session.Health = func(ctx context.Context, node string) error {
+					if node == sc.nodes[0] {
+						<-ctx.Done()
+					}
+					return ctx.Err()
 				}
-				return ctx.Err()
-			}
-			for _, x := range c.nodes[1:] {
-				c.RunJobs(x, time.Hour)
-			}
-			selection, err := previewSelection(t.Context(), c.s)
-			require.NoError(t, err)
-			require.Equal(t, []crus.Exception{
-				{Node: c.nodes[0], Condition: crus.Unhealthy, Detail: context.DeadlineExceeded.Error()},
-			}, selection.Exceptions)
-			requireFailed(t, c.runSession(), c.nodes[0])
-			c.requireBoots(1, c.nodes...)
+				for _, node := range sc.nodes[1:] {
+					sc.RunJobs(node, time.Hour)
+				}
+
+				selection, err := previewSelection(t.Context(), sc.session)
+				require.NoError(t, err)
+				require.Equal(t, []crus.Exception{
+					{Node: sc.nodes[0], Condition: crus.Unhealthy, Detail: context.DeadlineExceeded.Error()},
+				}, selection.Exceptions)
+
+				requireFailed(t, sc.runSession(), sc.nodes[0])
+				sc.requireBoots(1, sc.nodes...)
+			})
 		})
 	}
 }
@@ -86,35 +93,43 @@ func TestOneFailedCallRebootsNoCurrentNode(t *testing.T) {
 		}
 	}
 	for _, fault := range []error{lifecycle.Unavailable, errors.New("the load is high")} {
-		runWithBMCs(t, 1, 1, func(t *testing.T, c *scenario) {
-			image, health := failOnce(fault), failOnce(fault)
-			c.s.Order, c.s.UpgradeTemplateID = crus.OrderAsFree, "v2"
-			c.s.Image = func(context.Context, string) (string, error) { return "v2", image() }
-			c.s.Health = func(context.Context, string) error { return health() }
-			require.NoError(t, crus.Run(t.Context(), c.s))
-			c.requireBoots(0, c.nodes...)
+		t.Run(fault.Error(), func(t *testing.T) {
+			runWithBMCs(t, size{nodes: 1, step: 1}, func(t *testing.T, sc *scenario) {
+				image, health := failOnce(fault), failOnce(fault)
+				sc.session.Order = crus.OrderAsFree
+				sc.session.UpgradeTemplateID = "v2"
+				sc.session.Image = func(context.Context, string) (string, error) { return "v2", image() }
+				sc.session.Health = func(context.Context, string) error { return health() }
+
+				require.NoError(t, crus.Run(t.Context(), sc.session))
+
+				sc.requireBoots(0, sc.nodes...)
+			})
 		})
 	}
 }
 
 func TestSessionBootsOnlyTheNodesOfItsPreview(t *testing.T) {
-	runWithBMCs(t, 2, 1, func(t *testing.T, c *scenario) {
-		c.s.Order, c.s.UpgradeTemplateID = crus.OrderAsFree, "v2"
-		c.s.Image = func(context.Context, string) (string, error) { return "v2", nil }
-		c.s.Health = func(_ context.Context, x string) error {
-			if x == c.nodes[1] && c.BootCount(x) == 0 {
+	runWithBMCs(t, size{nodes: 2, step: 1}, func(t *testing.T, sc *scenario) {
+		sc.session.Order = crus.OrderAsFree
+		sc.session.UpgradeTemplateID = "v2"
+		sc.session.Image = func(context.Context, string) (string, error) { return "v2", nil }
+		sc.session.Health = func(_ context.Context, node string) error {
+			if node == sc.nodes[1] && sc.BootCount(node) == 0 {
 				return errors.New("no GPU")
 			}
 			return nil
 		}
-		for _, shown := range [][]string{{}, c.nodes[:1]} {
-			c.s.ExpectedNodes = shown
-			require.ErrorIs(t, crus.Run(t.Context(), c.s), lifecycle.Conflict)
-			c.requireBoots(0, c.nodes...)
+
+		for _, shown := range [][]string{{}, sc.nodes[:1]} {
+			sc.session.ExpectedNodes = shown
+			require.ErrorIs(t, crus.Run(t.Context(), sc.session), lifecycle.Conflict)
+			sc.requireBoots(0, sc.nodes...)
 		}
-		c.s.ExpectedNodes = c.nodes
-		require.NoError(t, crus.Run(t.Context(), c.s))
-		c.requireBoots(0, c.nodes[0])
-		c.requireBoots(1, c.nodes[1])
+
+		sc.session.ExpectedNodes = sc.nodes
+		require.NoError(t, crus.Run(t.Context(), sc.session))
+		sc.requireBoots(0, sc.nodes[0])
+		sc.requireBoots(1, sc.nodes[1])
 	})
 }

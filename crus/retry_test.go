@@ -13,43 +13,49 @@ import (
 )
 
 func TestRetryDoesNotRenewTheFailureBudget(t *testing.T) {
-	runScenario(t, 30, 3, func(t *testing.T, c *scenario) {
-		for _, node := range c.nodes {
-			c.SetBootFault(node, memcompute.NeverBoots)
+	runScenario(t, size{nodes: 30, step: 3}, func(t *testing.T, sc *scenario) {
+		for _, node := range sc.nodes {
+			sc.SetBootFault(node, memcompute.NeverBoots)
 		}
-		c.s.ID, c.s.Journal = "ticket-1", c.w.Journal()
-		require.Error(t, crus.Run(t.Context(), c.s))
-		out := c.outOfServiceNodes()
+		sc.session.ID = "ticket-1"
+		sc.session.Journal = sc.cluster.Journal()
+		require.Error(t, crus.Run(t.Context(), sc.session))
+		out := sc.outOfServiceNodes()
+
 		for range 3 {
-			require.Error(t, crus.Run(t.Context(), c.s))
+			require.Error(t, crus.Run(t.Context(), sc.session))
 		}
-		require.Len(t, c.outOfServiceNodes(), len(out))
+
+		require.Len(t, sc.outOfServiceNodes(), len(out))
 	})
 }
 
 func TestRunRepeatedAfterFailureAndSuccess(t *testing.T) {
-	runScenario(t, 9, 3, func(t *testing.T, c *scenario) {
-		c.s.ID, c.s.Journal = "ticket-1", nil
-		require.ErrorIs(t, crus.Run(t.Context(), c.s), lifecycle.Invalid)
-		c.s.Journal = c.w.Journal()
-		c.s.Health = func(context.Context, string) error { return errors.New("monitoring is unreachable") }
-		require.Error(t, crus.Run(t.Context(), c.s))
+	runScenario(t, size{nodes: 9, step: 3}, func(t *testing.T, sc *scenario) {
+		sc.session.ID = "ticket-1"
+		sc.session.Journal = nil
+		require.ErrorIs(t, crus.Run(t.Context(), sc.session), lifecycle.Invalid)
 
-		c.s.Health = func(context.Context, string) error { return nil }
-		require.NoError(t, crus.Run(t.Context(), c.s))
-		require.Empty(t, c.outOfServiceNodes())
+		sc.session.Journal = sc.cluster.Journal()
+		sc.session.Health = func(context.Context, string) error { return errors.New("monitoring is unreachable") }
+		require.Error(t, crus.Run(t.Context(), sc.session))
 
-		writes := len(c.w.Calls())
-		require.NoError(t, crus.Run(t.Context(), c.s))
-		require.Len(t, c.w.Calls(), writes)
+		sc.session.Health = func(context.Context, string) error { return nil }
+		require.NoError(t, crus.Run(t.Context(), sc.session))
+		require.Empty(t, sc.outOfServiceNodes())
+
+		writes := len(sc.cluster.Calls())
+		require.NoError(t, crus.Run(t.Context(), sc.session))
+		require.Len(t, sc.cluster.Calls(), writes)
 	})
 }
 
 func TestFailureAfterARebootIsNotTemporary(t *testing.T) {
-	runScenario(t, 9, 3, func(t *testing.T, c *scenario) {
-		c.s.Health = func(context.Context, string) error { return lifecycle.Unavailable.Errorf("no response") }
-		c.s.ID, c.s.Journal = "ticket-1", c.w.Journal()
+	runScenario(t, size{nodes: 9, step: 3}, func(t *testing.T, sc *scenario) {
+		sc.session.Health = func(context.Context, string) error { return lifecycle.Unavailable.Errorf("no response") }
+		sc.session.ID = "ticket-1"
+		sc.session.Journal = sc.cluster.Journal()
 
-		require.Equal(t, lifecycle.Incomplete, lifecycle.KindOf(crus.Run(t.Context(), c.s)))
+		require.Equal(t, lifecycle.Incomplete, lifecycle.KindOf(crus.Run(t.Context(), sc.session)))
 	})
 }

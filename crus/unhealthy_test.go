@@ -3,6 +3,7 @@ package crus_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -21,233 +22,185 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// runWithBMCs runs f with the defaults of ncnctl, on nodes that are booted through their BMCs.
-func runWithBMCs(t *testing.T, nodes, booting int, f func(*testing.T, *scenario)) {
-	synctest.Test(t, func(t *testing.T) {
-		w, c := newTestCluster(t, nodes)
-		boot := direct.New(direct.Config{
-			Power: c.Power(), WLM: w.Slurm(),
-			BMC: func(_ context.Context, x string) (power.BMC, error) { return c.BMC(x), nil },
-		})
-		s := crus.Session{Boot: boot, WLM: w.Slurm(), Journal: w.Journal(), Spec: crus.Spec{
-			Partition: "batch", Order: crus.OrderAsFree, UpgradeStepSize: booting, WorkloadManagerType: "slurm",
-		}}
-		f(t, &scenario{c, t, w, s, c.Nodes()})
-	})
-}
-
-// useScontrolReboot boots the nodes as docs/guides/slurm.md says.
-func (s *scenario) useScontrolReboot(cfg memcompute.SlurmConfig) {
-	s.ConfigureSlurm(cfg)
-	s.s.Boot = direct.New(direct.Config{WLM: s.s.WLM, Command: s.ScontrolReboot, CommandUsesWLM: true})
-}
-
-var slurmForReboots = memcompute.SlurmConfig{HasRebootProgram: true, ResumeTimeout: 20 * time.Minute}
-
-func (s *scenario) killNodes(nodes ...string) {
-	for _, x := range nodes {
-		s.SetBootFault(x, memcompute.NeverBoots)
-		s.PowerOff(x)
-	}
-}
-
-// runJob returns the session when it has ended.
-func (s *scenario) runJob() job.Status {
-	jobs, id := s.submitToService()
-	_, err := jobs.Wait(s.t.Context(), id)
-	require.NoError(s.t, err)
-	status, err := jobs.Get(s.t.Context(), id, job.WithSteps)
-	require.NoError(s.t, err)
-	return status
-}
-
-func hostNamed(status job.Status, name string) job.HostStatus {
-	return status.Hosts[slices.IndexFunc(status.Hosts, func(h job.HostStatus) bool { return h.Name == name })]
-}
-
-func (s *scenario) requireBoots(want int, nodes ...string) {
-	s.t.Helper()
-	for _, x := range nodes {
-		require.Equal(s.t, want, s.BootCount(x), x)
-	}
-}
-
-// watchEmptyNodes samples the drained nodes without a job, until the function is called. The result
-// is the most that two samples in a row have seen, because a session needs one poll to notice.
-func (s *scenario) watchEmptyNodes() func() int {
-	stop, result := make(chan struct{}), make(chan int)
-	go func() {
-		most, last := 0, 0
-		for {
-			select {
-			case <-stop:
-				result <- most
-				return
-			case <-time.After(15 * time.Second):
-			}
-			now := 0
-			for _, x := range s.nodes {
-				if state, _ := s.SlurmState(x); strings.Contains(state, "+DRAIN") && !strings.Contains(state, "ALLOC") {
-					now++
-				}
-			}
-			most = max(most, min(last, now))
-			last = now
-		}
-	}()
-	return func() int { close(stop); return <-result }
-}
-
 // 5 of 100 nodes have been dead for weeks, and Slurm knows it. The others are healthy and busy.
 func TestNodesThatWereDeadBeforeDoNotStopTheUpgrade(t *testing.T) {
-	runWithBMCs(t, 100, 5, func(t *testing.T, c *scenario) {
-		healthy, dead := c.nodes[:95], c.nodes[95:]
-		c.killNodes(dead...)
-		for _, x := range dead {
-			c.SetDownInSlurm(x, "mainboard, ticket 4711")
+	runWithBMCs(t, size{nodes: 100, step: 5}, func(t *testing.T, sc *scenario) {
+		healthy, dead := sc.nodes[:95], sc.nodes[95:]
+		sc.killNodes(dead...)
+		for _, node := range dead {
+			sc.SetDownInSlurm(node, "mainboard, ticket 4711")
 		}
 		time.Sleep(time.Hour)
-		c.KeepAllNodesBusy(20 * time.Minute)
-		status := c.runJob()
+		sc.KeepAllNodesBusy(20 * time.Minute)
+
+		status := sc.runJob()
+
 		require.ErrorIs(t, status.Err(), lifecycle.Deferred)
-		c.requireBoots(1, healthy...)
-		for _, x := range dead {
-			require.Equal(t, job.HostDeferred, hostNamed(status, x).State)
-			require.Contains(t, hostNamed(status, x).Message, "ticket 4711")
-			state, _ := c.SlurmState(x)
+		sc.requireBoots(1, healthy...)
+		for _, node := range dead {
+			require.Equal(t, job.HostDeferred, hostNamed(status, node).State)
+			require.Contains(t, hostNamed(status, node).Message, "ticket 4711")
+			state, _ := sc.SlurmState(node)
 			require.Equal(t, "DOWN+NOT_RESPONDING", state)
 		}
 	})
 }
 
-// Clients of the CRUS API take each node outside the failed group for upgraded.
+// Clients of the CRUS API assume that every node outside the failed group was upgraded.
 func TestDeadNodesJoinTheFailedGroupAndUseNoBudget(t *testing.T) {
-	runScenario(t, 6, 2, func(t *testing.T, c *scenario) {
-		dead := []string{c.nodes[0], c.nodes[2]}
-		c.killNodes(dead...)
+	runScenario(t, size{nodes: 6, step: 2}, func(t *testing.T, sc *scenario) {
+		dead := []string{sc.nodes[0], sc.nodes[2]}
+		sc.killNodes(dead...)
 		time.Sleep(time.Hour)
-		status := c.runJob()
+
+		status := sc.runJob()
+
 		require.Equal(t, lifecycle.StateDeferred, status.State)
-		requireUpgraded(t, c.Admin, dead...)
+		requireUpgraded(t, sc.Admin, dead...)
 		require.Contains(t, hostNamed(status, dead[1]).Message, "dead")
-		if c.s.Order == crus.OrderSteps {
-			require.Equal(t, 2, c.BootSessionCount(), "the dead nodes take no place in a step")
+		if sc.session.Order == crus.OrderSteps {
+			require.Equal(t, 2, sc.BootSessionCount(), "the dead nodes take no place in a step")
 		}
 	})
 }
 
-// Slurm needs five minutes to set a silent node down. The nodes die before the session begins, or
+// Slurm needs five minutes to set a dead node down. The nodes die before the session begins, or
 // while they wait for their jobs.
 func TestNodesThatDieBeforeTheirTurnAreDeferred(t *testing.T) {
 	for _, at := range []time.Duration{0, 3 * time.Minute} {
-		runScenario(t, 6, 2, func(t *testing.T, c *scenario) {
-			c.KeepAllNodesBusy(time.Hour)
-			dead := []string{c.nodes[0], c.nodes[5]}
-			time.AfterFunc(at, func() { c.killNodes(dead...) })
-			time.Sleep(2 * time.Minute)
-			requireDeferred(t, c.runSession(), dead...)
-			requireUpgraded(t, c.Admin, dead...)
-			require.ElementsMatch(t, dead, c.outOfServiceNodes())
+		t.Run("after "+at.String(), func(t *testing.T) {
+			runScenario(t, size{nodes: 6, step: 2}, func(t *testing.T, sc *scenario) {
+				sc.KeepAllNodesBusy(time.Hour)
+				dead := []string{sc.nodes[0], sc.nodes[5]}
+				time.AfterFunc(at, func() { sc.killNodes(dead...) })
+				time.Sleep(2 * time.Minute)
+
+				err := sc.runSession()
+
+				requireDeferred(t, err, dead...)
+				requireUpgraded(t, sc.Admin, dead...)
+				require.ElementsMatch(t, dead, sc.outOfServiceNodes())
+			})
 		})
 	}
 }
 
 // The nodes were drained because they are broken.
 func TestDrainedNodesThatFailDoNotStopTheHealthyOnes(t *testing.T) {
-	runScenario(t, 10, 2, func(t *testing.T, c *scenario) {
-		for _, x := range c.nodes[:4] {
-			c.Drain(x, "bad DIMM")
-			c.SetBootFault(x, memcompute.NeverBoots)
+	runScenario(t, size{nodes: 10, step: 2}, func(t *testing.T, sc *scenario) {
+		for _, node := range sc.nodes[:4] {
+			sc.Drain(node, "bad DIMM")
+			sc.SetBootFault(node, memcompute.NeverBoots)
 		}
-		c.KeepAllNodesBusy(time.Hour)
-		require.Error(t, c.runSession())
-		c.requireBoots(1, c.nodes[4:]...)
-		require.Equal(t, c.nodes[:4], c.outOfServiceNodes())
+		sc.KeepAllNodesBusy(time.Hour)
+
+		require.Error(t, sc.runSession())
+
+		sc.requireBoots(1, sc.nodes[4:]...)
+		require.Equal(t, sc.nodes[:4], sc.outOfServiceNodes())
 	})
 }
 
 func TestNodeThatStaysOutIsListedWithItsReason(t *testing.T) {
-	runWithBMCs(t, 2, 2, func(t *testing.T, c *scenario) {
-		c.Drain(c.nodes[0], "Kill task failed")
-		selection, err := previewSelection(t.Context(), c.s)
+	runWithBMCs(t, size{nodes: 2, step: 2}, func(t *testing.T, sc *scenario) {
+		sc.Drain(sc.nodes[0], "Kill task failed")
+
+		selection, err := previewSelection(t.Context(), sc.session)
 		require.NoError(t, err)
 		require.Equal(t, []crus.Exception{
-			{Node: c.nodes[0], Condition: crus.OutOfService, Detail: "IDLE+DRAIN: Kill task failed"},
+			{Node: sc.nodes[0], Condition: crus.OutOfService, Detail: "IDLE+DRAIN: Kill task failed"},
 		}, selection.Exceptions)
-		status := c.runJob()
-		require.Equal(t, job.HostDone, hostNamed(status, c.nodes[0]).State)
-		require.Contains(t, hostNamed(status, c.nodes[0]).Message, "Kill task failed")
-		require.Empty(t, hostNamed(status, c.nodes[1]).Message)
+
+		status := sc.runJob()
+		require.Equal(t, job.HostDone, hostNamed(status, sc.nodes[0]).State)
+		require.Contains(t, hostNamed(status, sc.nodes[0]).Message, "Kill task failed")
+		require.Empty(t, hostNamed(status, sc.nodes[1]).Message)
 	})
 }
 
 func TestNodesThatRunTheImageAreLeftAlone(t *testing.T) {
-	for name, tt := range map[string]struct {
+	tests := map[string]struct {
 		change    func(*crus.Spec)
 		wantBoots int
 	}{
-		"by default":         {func(s *crus.Spec) { s.Order = crus.OrderAsFree }, 1},
-		"unless asked":       {func(s *crus.Spec) { s.Order, s.RebootCurrent = crus.OrderAsFree, true }, 2},
-		"not for six fields": {func(*crus.Spec) {}, 2},
-	} {
+		"by default": {
+			change:    func(session *crus.Spec) { session.Order = crus.OrderAsFree },
+			wantBoots: 1,
+		},
+		"unless asked": {
+			change:    func(session *crus.Spec) { session.Order, session.RebootCurrent = crus.OrderAsFree, true },
+			wantBoots: 2,
+		},
+		"not without an order": {change: func(*crus.Spec) {}, wantBoots: 2},
+	}
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w, c := newTestCluster(t, 4)
-				nodes := c.Nodes()
-				s := newTestSession(w)
-				s.Image = func(_ context.Context, x string) (string, error) { return c.LastBootedImage(x), nil }
-				s.Health = func(_ context.Context, x string) error {
-					if x == nodes[1] && c.BootCount(x) == 1 {
+				cluster, compute := newTestCluster(t, 4)
+				nodes := compute.Nodes()
+				session := newTestSession(cluster)
+				session.Image = func(_ context.Context, node string) (string, error) { return compute.LastBootedImage(node), nil }
+				session.Health = func(_ context.Context, node string) error {
+					if node == nodes[1] && compute.BootCount(node) == 1 {
 						return errors.New("no GPU")
 					}
 					return nil
 				}
-				c.CreateGroup("to-upgrade", nodes[:2]...)
-				requireFailed(t, runSession(t, w, s), nodes[1])
-				c.CreateGroup("to-upgrade", nodes...)
-				c.CreateGroup("failed")
-				tt.change(&s.Spec)
-				require.NoError(t, runSession(t, w, s))
-				requireUpgraded(t, c)
-				require.Equal(t, tt.wantBoots, c.BootCount(nodes[0]))
-				require.Equal(t, 2, c.BootCount(nodes[1]), "it runs the image, but has failed its check")
+
+				compute.CreateGroup("to-upgrade", nodes[:2]...)
+				requireFailed(t, runSession(t, cluster, session), nodes[1])
+
+				compute.CreateGroup("to-upgrade", nodes...)
+				compute.CreateGroup("failed")
+				tt.change(&session.Spec)
+				require.NoError(t, runSession(t, cluster, session))
+
+				requireUpgraded(t, compute)
+				require.Equal(t, tt.wantBoots, compute.BootCount(nodes[0]))
+				require.Equal(t, 2, compute.BootCount(nodes[1]), "it runs the image, but has failed its check")
 			})
 		})
 	}
 }
 
 func TestUnknownImageIsNoReasonToLeaveANode(t *testing.T) {
-	runWithBMCs(t, 1, 1, func(t *testing.T, c *scenario) {
-		c.s.UpgradeTemplateID = "v2"
-		c.s.Image = func(context.Context, string) (string, error) { return "v2", lifecycle.Unavailable }
-		selection, err := previewSelection(t.Context(), c.s)
+	runWithBMCs(t, size{nodes: 1, step: 1}, func(t *testing.T, sc *scenario) {
+		sc.session.UpgradeTemplateID = "v2"
+		sc.session.Image = func(context.Context, string) (string, error) { return "v2", lifecycle.Unavailable }
+
+		selection, err := previewSelection(t.Context(), sc.session)
+
 		require.NoError(t, err)
-		require.Equal(t, c.nodes, selection.Nodes)
+		require.Equal(t, sc.nodes, selection.Nodes)
 		require.Len(t, selection.Warnings, 1)
 	})
 }
 
 // Slurm drops the reason of a node that wakes.
 func TestSleepingNodesAreTurnedOn(t *testing.T) {
-	runScenario(t, 3, 3, func(t *testing.T, c *scenario) {
-		c.Drain(c.nodes[1], "ticket 4711")
-		for _, x := range c.nodes {
-			c.Suspend(x)
+	runScenario(t, size{nodes: 3, step: 3}, func(t *testing.T, sc *scenario) {
+		sc.Drain(sc.nodes[1], "ticket 4711")
+		for _, node := range sc.nodes {
+			sc.Suspend(node)
 		}
-		require.NoError(t, c.runSession())
-		c.requireBoots(1, c.nodes...)
-		require.Equal(t, c.nodes[1:2], c.outOfServiceNodes())
-		_, reason := c.SlurmState(c.nodes[1])
+
+		require.NoError(t, sc.runSession())
+
+		sc.requireBoots(1, sc.nodes...)
+		require.Equal(t, sc.nodes[1:2], sc.outOfServiceNodes())
+		_, reason := sc.SlurmState(sc.nodes[1])
 		require.Contains(t, reason, "ticket 4711")
 	})
 }
 
 func TestDrainDuringTheBootOfASleepingNodeIsKept(t *testing.T) {
-	runWithBMCs(t, 1, 1, func(t *testing.T, c *scenario) {
-		c.Suspend(c.nodes[0])
-		time.AfterFunc(2*time.Minute, func() { c.Drain(c.nodes[0], "ticket 4711") })
-		require.NoError(t, c.runSession())
-		state, reason := c.SlurmState(c.nodes[0])
+	runWithBMCs(t, size{nodes: 1, step: 1}, func(t *testing.T, sc *scenario) {
+		sc.Suspend(sc.nodes[0])
+		time.AfterFunc(2*time.Minute, func() { sc.Drain(sc.nodes[0], "ticket 4711") })
+
+		require.NoError(t, sc.runSession())
+
+		state, reason := sc.SlurmState(sc.nodes[0])
 		require.Contains(t, state, "+DRAIN")
 		require.Contains(t, reason, "ticket 4711")
 	})
@@ -257,32 +210,39 @@ func TestDrainDuringTheBootOfASleepingNodeIsKept(t *testing.T) {
 func TestNoNodeFailsForSleeping(t *testing.T) {
 	for _, usesScript := range []bool{false, true} {
 		for at := time.Duration(0); at < 16*time.Minute; at += 11 * time.Second {
-			runWithBMCs(t, 2, 1, func(t *testing.T, c *scenario) {
-				c.ConfigureSlurm(slurmForReboots)
-				if usesScript {
-					c.useScontrolReboot(slurmForReboots)
-				}
-				x := c.nodes[1]
-				var firstCheck atomic.Int64
-				c.s.Health = func(ctx context.Context, node string) error {
-					if state, _ := c.Power().State(ctx, c.BMC(node)); state != power.On {
-						return errors.New("no route to host")
+			t.Run(fmt.Sprintf("script=%t at %v", usesScript, at), func(t *testing.T) {
+				runWithBMCs(t, size{nodes: 2, step: 1}, func(t *testing.T, sc *scenario) {
+					sc.ConfigureSlurm(slurmForReboots)
+					if usesScript {
+						sc.useScontrolReboot(slurmForReboots)
 					}
-					if firstCheck.Add(1)%3 != 0 {
-						return errors.New("not yet")
+					sleeper := sc.nodes[1]
+					var checks atomic.Int64
+					sc.session.Health = func(ctx context.Context, node string) error {
+						if state, _ := sc.Power().State(ctx, sc.BMC(node)); state != power.On {
+							return errors.New("no route to host")
+						}
+						if checks.Add(1)%3 != 0 {
+							return errors.New("not yet")
+						}
+						return nil
 					}
-					return nil
-				}
-				timer := time.AfterFunc(at, func() { c.Suspend(x) })
-				defer timer.Stop()
-				status := c.runJob()
-				isLeft := hostNamed(status, x).State == job.HostDeferred
-				want := map[bool]lifecycle.Kind{true: lifecycle.Deferred}[isLeft]
-				require.Equal(t, want, lifecycle.KindOf(status.Err()), "script %t, at %v", usesScript, at)
-				require.Equal(t, isLeft, c.BootCount(x) == 0, "script %t, at %v", usesScript, at)
-				require.True(t, usesScript || !isLeft, "at %v", at)
-				state, _ := c.SlurmState(x)
-				require.NotRegexp(t, `DRAIN|FAIL|^DOWN`, state, "script %t, at %v", usesScript, at)
+					timer := time.AfterFunc(at, func() { sc.Suspend(sleeper) })
+					defer timer.Stop()
+
+					status := sc.runJob()
+
+					isDeferred := hostNamed(status, sleeper).State == job.HostDeferred
+					if isDeferred {
+						require.True(t, usesScript, "a BMC can power on a sleeping node")
+						require.Equal(t, lifecycle.Deferred, lifecycle.KindOf(status.Err()))
+					} else {
+						require.NoError(t, status.Err())
+					}
+					require.Equal(t, isDeferred, sc.BootCount(sleeper) == 0)
+					state, _ := sc.SlurmState(sleeper)
+					require.NotRegexp(t, `DRAIN|FAIL|^DOWN`, state)
+				})
 			})
 		}
 	}
@@ -290,14 +250,16 @@ func TestNoNodeFailsForSleeping(t *testing.T) {
 
 // Slurm 22.05 removes the drain at ResumeTimeout, which is shorter than a boot by default.
 func TestBootLongerThanResumeTimeout(t *testing.T) {
-	runWithBMCs(t, 3, 2, func(t *testing.T, c *scenario) {
-		c.useScontrolReboot(memcompute.SlurmConfig{HasRebootProgram: true})
-		time.AfterFunc(50*time.Second, func() { c.Drain(c.nodes[0], "ticket 4711") })
-		status := c.runJob()
+	runWithBMCs(t, size{nodes: 3, step: 2}, func(t *testing.T, sc *scenario) {
+		sc.useScontrolReboot(memcompute.SlurmConfig{HasRebootProgram: true})
+		time.AfterFunc(50*time.Second, func() { sc.Drain(sc.nodes[0], "ticket 4711") })
+
+		status := sc.runJob()
+
 		require.NoError(t, status.Err())
-		require.Equal(t, c.nodes[:1], c.outOfServiceNodes())
-		require.Contains(t, hostNamed(status, c.nodes[0]).Message, "ticket 4711")
-		require.Empty(t, hostNamed(status, c.nodes[1]).Message, "nobody has resumed the node")
+		require.Equal(t, sc.nodes[:1], sc.outOfServiceNodes())
+		require.Contains(t, hostNamed(status, sc.nodes[0]).Message, "ticket 4711")
+		require.Empty(t, hostNamed(status, sc.nodes[1]).Message, "nobody has resumed the node")
 	})
 }
 
@@ -312,33 +274,36 @@ func (s returnsToService) Settings(ctx context.Context) (crus.WLMSettings, error
 
 func TestSettingsOfSlurmAreCheckedBeforehand(t *testing.T) {
 	shortTimeout := memcompute.SlurmConfig{HasRebootProgram: true}
-	for name, tt := range map[string]struct {
+	tests := map[string]struct {
 		setUp    func(*scenario)
 		want     lifecycle.Kind
 		warnings int
 	}{
 		"BMCs need no setting": {setUp: func(*scenario) {}},
-		"a good configuration": {setUp: func(c *scenario) { c.useScontrolReboot(slurmForReboots) }},
-		"a short timeout":      {setUp: func(c *scenario) { c.useScontrolReboot(shortTimeout) }, warnings: 1},
-		"a short timeout, after which nodes take jobs": {want: lifecycle.Precondition, setUp: func(c *scenario) {
-			c.useScontrolReboot(shortTimeout)
-			c.s.WLM = returnsToService{c.s.WLM}
+		"a good configuration": {setUp: func(sc *scenario) { sc.useScontrolReboot(slurmForReboots) }},
+		"a short timeout":      {setUp: func(sc *scenario) { sc.useScontrolReboot(shortTimeout) }, warnings: 1},
+		"a short timeout, after which nodes take jobs": {want: lifecycle.Precondition, setUp: func(sc *scenario) {
+			sc.useScontrolReboot(shortTimeout)
+			sc.session.WLM = returnsToService{sc.session.WLM}
 		}},
-		"no RebootProgram": {want: lifecycle.Precondition, setUp: func(c *scenario) {
-			c.useScontrolReboot(memcompute.SlurmConfig{ResumeTimeout: time.Hour})
+		"no RebootProgram": {want: lifecycle.Precondition, setUp: func(sc *scenario) {
+			sc.useScontrolReboot(memcompute.SlurmConfig{ResumeTimeout: time.Hour})
 		}},
-		"no permissions": {want: lifecycle.Precondition, setUp: func(c *scenario) {
-			c.ConfigureSlurm(memcompute.SlurmConfig{IsUnprivileged: true})
+		"no permissions": {want: lifecycle.Precondition, setUp: func(sc *scenario) {
+			sc.ConfigureSlurm(memcompute.SlurmConfig{IsUnprivileged: true})
 		}},
-	} {
+	}
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			runWithBMCs(t, 1, 1, func(t *testing.T, c *scenario) {
-				tt.setUp(c)
-				warnings, err := crus.Check(t.Context(), c.s)
+			runWithBMCs(t, size{nodes: 1, step: 1}, func(t *testing.T, sc *scenario) {
+				tt.setUp(sc)
+
+				warnings, err := crus.Check(t.Context(), sc.session)
 				require.Equal(t, tt.want, lifecycle.KindOf(err))
 				require.Len(t, warnings, tt.warnings)
-				require.Equal(t, tt.want, lifecycle.KindOf(c.runSession()))
-				require.Equal(t, tt.want == "", c.PeakDrainedNodes() > 0)
+
+				require.Equal(t, tt.want, lifecycle.KindOf(sc.runSession()))
+				require.Equal(t, tt.want == "", sc.PeakDrainedNodes() > 0)
 			})
 		})
 	}
@@ -346,125 +311,149 @@ func TestSettingsOfSlurmAreCheckedBeforehand(t *testing.T) {
 
 // The image does not boot. Until that is known, the rest of the machine continues working.
 func TestBadImageDoesNotEmptyTheMachine(t *testing.T) {
-	runWithBMCs(t, 100, 5, func(t *testing.T, c *scenario) {
-		c.KeepAllNodesBusy(20 * time.Minute)
-		for _, x := range c.nodes {
-			c.SetBootFault(x, memcompute.NeverBoots)
+	runWithBMCs(t, size{nodes: 100, step: 5}, func(t *testing.T, sc *scenario) {
+		sc.KeepAllNodesBusy(20 * time.Minute)
+		for _, node := range sc.nodes {
+			sc.SetBootFault(node, memcompute.NeverBoots)
 		}
-		require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(c.runSession()))
-		require.Equal(t, 3, c.PeakDrainedNodes())
-		require.Len(t, c.outOfServiceNodes(), 2)
+
+		require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(sc.runSession()))
+
+		require.Equal(t, 3, sc.PeakDrainedNodes())
+		require.Len(t, sc.outOfServiceNodes(), 2)
 	})
 }
 
 // The reboot script can never work, as `scontrol reboot` without a RebootProgram.
 func TestScriptThatNeverWorksCostsAtMostOneNode(t *testing.T) {
-	for _, result := range []error{errors.New("no RebootProgram"), nil} {
-		runWithBMCs(t, 40, 30, func(t *testing.T, c *scenario) {
-			c.s.Boot = direct.New(direct.Config{
-				WLM: c.s.WLM, Command: func(context.Context, string, string) error { return result },
+	for name, result := range map[string]error{"fails": errors.New("no RebootProgram"), "does nothing": nil} {
+		t.Run(name, func(t *testing.T) {
+			runWithBMCs(t, size{nodes: 40, step: 30}, func(t *testing.T, sc *scenario) {
+				sc.session.Boot = direct.New(direct.Config{
+					WLM: sc.session.WLM, Command: func(context.Context, string, string) error { return result },
+				})
+				began := time.Now()
+
+				err := sc.runSession()
+
+				requireFailed(t, err, sc.nodes[0])
+				require.Equal(t, sc.nodes[:1], sc.outOfServiceNodes())
+				if result != nil {
+					require.Less(t, time.Since(began), 15*7*time.Second, "the wait for the queue of BOS")
+				}
 			})
-			began := time.Now()
-			requireFailed(t, c.runSession(), c.nodes[0])
-			require.Equal(t, c.nodes[:1], c.outOfServiceNodes())
-			if result != nil {
-				require.Less(t, time.Since(began), 15*7*time.Second, "the wait for the queue of BOS")
-			}
 		})
 	}
 }
 
 func TestBrokenFirstNodeDoesNotStopTheUpgrade(t *testing.T) {
-	runWithBMCs(t, 10, 3, func(t *testing.T, c *scenario) {
-		c.SetBootFault(c.nodes[0], memcompute.NeverBoots)
-		requireFailed(t, c.runSession(), c.nodes[0])
-		c.requireBoots(1, c.nodes[1:]...)
+	runWithBMCs(t, size{nodes: 10, step: 3}, func(t *testing.T, sc *scenario) {
+		sc.SetBootFault(sc.nodes[0], memcompute.NeverBoots)
+
+		err := sc.runSession()
+
+		requireFailed(t, err, sc.nodes[0])
+		sc.requireBoots(1, sc.nodes[1:]...)
 	})
 }
 
 func TestMaxFailedAlsoAppliesToTheVerification(t *testing.T) {
-	runWithBMCs(t, 10, 5, func(t *testing.T, c *scenario) {
-		for _, x := range c.nodes {
-			c.SetBootFault(x, memcompute.NeverBoots)
+	runWithBMCs(t, size{nodes: 10, step: 5}, func(t *testing.T, sc *scenario) {
+		for _, node := range sc.nodes {
+			sc.SetBootFault(node, memcompute.NeverBoots)
 		}
-		c.s.MaxFailed = 4
-		requireFailed(t, c.runSession(), c.nodes[:4]...)
-		require.Equal(t, 1, c.PeakDrainedNodes())
+		sc.session.MaxFailed = 4
+
+		err := sc.runSession()
+
+		requireFailed(t, err, sc.nodes[:4]...)
+		require.Equal(t, 1, sc.PeakDrainedNodes())
 	})
 }
 
 func TestContinueAfterAFailedVerificationTakesAnotherNode(t *testing.T) {
-	runWithBMCs(t, 4, 2, func(t *testing.T, c *scenario) {
-		c.s.Boot, c.s.UpgradeTemplateID = c.w.BOS(), "cos-2.5"
-		c.DisableInHSM(c.nodes[0])
-		jobs, id := c.submitToService()
+	runWithBMCs(t, size{nodes: 4, step: 2}, func(t *testing.T, sc *scenario) {
+		sc.session.Boot = sc.cluster.BOS()
+		sc.session.UpgradeTemplateID = "cos-2.5"
+		sc.DisableInHSM(sc.nodes[0])
+
+		jobs, id := sc.submitToService()
 		_, err := jobs.Wait(t.Context(), id)
 		require.NoError(t, err)
-		c.requireBoots(0, c.nodes...)
+		sc.requireBoots(0, sc.nodes...)
+
 		require.NoError(t, jobs.Continue(t.Context(), id))
 		_, err = jobs.Wait(t.Context(), id)
 		require.NoError(t, err)
-		c.requireBoots(1, c.nodes[1:]...)
+		sc.requireBoots(1, sc.nodes[1:]...)
 	})
 }
 
 // One wide job frees all nodes at once, long after they were drained.
 func TestEmptyNodesAreBoundedAsThePreviewSays(t *testing.T) {
 	for _, isRestarted := range []bool{false, true} {
-		runWithBMCs(t, 16, 3, func(t *testing.T, c *scenario) {
-			for _, x := range c.nodes[1:] {
-				c.RunJobs(x, 2*time.Hour)
-			}
-			time.AfterFunc(time.Hour, func() { c.KeepAllNodesBusy(20 * time.Minute) })
-			selection, err := previewSelection(t.Context(), c.s)
-			require.NoError(t, err)
-			c.s.ID = "5d1f7e0a-3c42-4b8e-9a67-2e81c0d4f5b3"
-			if isRestarted { // no process sees the end of the job
-				stop := make(chan struct{})
-				time.AfterFunc(100*time.Minute, func() { close(stop) })
-				require.Error(t, runSession(t, c.w, c.s, lifecycle.WithStop(stop)))
-				time.Sleep(time.Hour)
-			}
-			mostEmpty := c.watchEmptyNodes()
-			require.NoError(t, c.runSession())
-			require.Equal(t, selection.MaxEmpty, mostEmpty())
-			require.Equal(t, 6, selection.MaxEmpty)
-			require.Equal(t, selection.MaxUnavailable, c.PeakDrainedNodes())
-			c.requireBoots(1, c.nodes...)
-			require.Empty(t, c.outOfServiceNodes())
+		t.Run(fmt.Sprintf("restarted=%t", isRestarted), func(t *testing.T) {
+			runWithBMCs(t, size{nodes: 16, step: 3}, func(t *testing.T, sc *scenario) {
+				for _, node := range sc.nodes[1:] {
+					sc.RunJobs(node, 2*time.Hour)
+				}
+				time.AfterFunc(time.Hour, func() { sc.KeepAllNodesBusy(20 * time.Minute) })
+				selection, err := previewSelection(t.Context(), sc.session)
+				require.NoError(t, err)
+
+				sc.session.ID = "5d1f7e0a-3c42-4b8e-9a67-2e81c0d4f5b3"
+				if isRestarted { // no process sees the end of the job
+					stop := make(chan struct{})
+					time.AfterFunc(100*time.Minute, func() { close(stop) })
+					require.Error(t, runSession(t, sc.cluster, sc.session, lifecycle.WithStop(stop)))
+					time.Sleep(time.Hour)
+				}
+
+				mostEmpty := sc.watchEmptyNodes()
+				require.NoError(t, sc.runSession())
+
+				require.Equal(t, selection.MaxEmpty, mostEmpty())
+				require.Equal(t, 6, selection.MaxEmpty)
+				require.Equal(t, selection.MaxUnavailable, sc.PeakDrainedNodes())
+				sc.requireBoots(1, sc.nodes...)
+				require.Empty(t, sc.outOfServiceNodes())
+			})
 		})
 	}
 }
 
 func TestShortJobsAreDrainedOnlyAsFastAsNodesBoot(t *testing.T) {
-	runWithBMCs(t, 100, 5, func(t *testing.T, c *scenario) {
-		c.KeepAllNodesBusy(20 * time.Minute)
-		require.NoError(t, c.runSession())
-		require.Equal(t, 10, c.PeakDrainedNodes())
+	runWithBMCs(t, size{nodes: 100, step: 5}, func(t *testing.T, sc *scenario) {
+		sc.KeepAllNodesBusy(20 * time.Minute)
+
+		require.NoError(t, sc.runSession())
+
+		require.Equal(t, 10, sc.PeakDrainedNodes())
 	})
 }
 
 func TestReturnedNodesAreNotDrainedOutsideTheWindow(t *testing.T) {
-	runWithBMCs(t, 20, 2, func(t *testing.T, c *scenario) { // the clock begins at midnight
-		c.s.Windows = []rollout.Window{{Start: "00:00", End: "06:00"}}
-		c.s.PollInterval = time.Minute
-		for _, x := range c.nodes[1:] {
-			c.RunJobs(x, 8*time.Hour)
+	runWithBMCs(t, size{nodes: 20, step: 2}, func(t *testing.T, sc *scenario) { // the clock begins at midnight
+		sc.session.Windows = []rollout.Window{{Start: "00:00", End: "06:00"}}
+		sc.session.PollInterval = time.Minute
+		for _, node := range sc.nodes[1:] {
+			sc.RunJobs(node, 8*time.Hour)
 		}
 		time.AfterFunc(12*time.Hour, func() {
-			isUpgraded := func(x string) bool { return c.BootCount(x) > 0 }
-			require.Len(t, slices.DeleteFunc(slices.Clone(c.nodes), isUpgraded), 20-1-4)
+			isUpgraded := func(node string) bool { return sc.BootCount(node) > 0 }
+			require.Len(t, slices.DeleteFunc(slices.Clone(sc.nodes), isUpgraded), 20-1-4)
 		})
-		require.NoError(t, c.runSession())
+
+		require.NoError(t, sc.runSession())
 		time.Sleep(12 * time.Hour)
 	})
 }
 
 // slurmd registers half a minute before the parallel file system is mounted.
 func TestHealthCheckThatPassesSoonAfterTheBoot(t *testing.T) {
-	runWithBMCs(t, 1, 1, func(t *testing.T, c *scenario) {
+	runWithBMCs(t, size{nodes: 1, step: 1}, func(t *testing.T, sc *scenario) {
 		var first time.Time
-		c.s.Health = func(context.Context, string) error {
+		sc.session.Health = func(context.Context, string) error {
 			if first.IsZero() {
 				first = time.Now()
 			}
@@ -473,93 +462,109 @@ func TestHealthCheckThatPassesSoonAfterTheBoot(t *testing.T) {
 			}
 			return nil
 		}
-		require.NoError(t, c.runSession())
+
+		require.NoError(t, sc.runSession())
 	})
 }
 
 func TestNodeThatIsResumedDuringItsGraceIsDrainedAgain(t *testing.T) {
-	runWithBMCs(t, 1, 1, func(t *testing.T, c *scenario) {
+	runWithBMCs(t, size{nodes: 1, step: 1}, func(t *testing.T, sc *scenario) {
 		var states []string
-		c.s.Health = func(_ context.Context, x string) error {
-			state, _ := c.SlurmState(x)
-			if states = append(states, state); len(states) == 1 {
-				c.resumeNodes(x)
+		sc.session.Health = func(_ context.Context, node string) error {
+			state, _ := sc.SlurmState(node)
+			states = append(states, state)
+			if len(states) == 1 {
+				sc.resumeNodes(node)
 				return errors.New("not yet")
 			}
 			return nil
 		}
-		require.NoError(t, c.runSession())
+
+		require.NoError(t, sc.runSession())
+
 		require.Contains(t, states[1], "+DRAIN")
 	})
 }
 
 func TestFailedHealthCheckIsInErrorAndReason(t *testing.T) {
-	runWithBMCs(t, 1, 1, func(t *testing.T, c *scenario) {
-		c.s.HealthGrace = time.Minute
+	runWithBMCs(t, size{nodes: 1, step: 1}, func(t *testing.T, sc *scenario) {
+		sc.session.HealthGrace = time.Minute
 		for _, fault := range []string{"/scratch is not mounted", "/home is not mounted"} {
 			var first, last time.Time
-			c.s.Health = func(context.Context, string) error {
-				if last = time.Now(); first.IsZero() {
+			sc.session.Health = func(context.Context, string) error {
+				last = time.Now()
+				if first.IsZero() {
 					first = last
 				}
 				return errors.New(strings.Repeat("ok (1)\n", 100) + "ERROR : " + fault)
 			}
-			require.ErrorContains(t, c.runSession(), fault)
+
+			require.ErrorContains(t, sc.runSession(), fault)
 			require.InDelta(t, 60, last.Sub(first).Seconds(), 10)
-			_, reason := c.SlurmState(c.nodes[0])
+			_, reason := sc.SlurmState(sc.nodes[0])
 			require.Contains(t, reason, fault)
 			require.Less(t, len(reason), 300)
 		}
-		c.s.Health = nil
-		require.NoError(t, c.runSession())
-		require.Empty(t, c.outOfServiceNodes(), "the reason is that of a failed upgrade")
+
+		sc.session.Health = nil
+		require.NoError(t, sc.runSession())
+		require.Empty(t, sc.outOfServiceNodes(), "the reason is that of a failed upgrade")
 	})
 }
 
 // A short boot must not wait for a long polling interval, and a long one needs no short one.
 func TestPollingFollowsTheTimeOfABoot(t *testing.T) {
 	for boot, want := range map[time.Duration]time.Duration{time.Second: 3 * time.Second, time.Hour: 10 * time.Second} {
-		runWithBMCs(t, 2, 1, func(t *testing.T, c *scenario) {
-			var checks []time.Time
-			c.s.ReadyTimeout = 2 * time.Hour
-			c.SetBootTime(c.nodes[0], boot)
-			c.s.Health = func(_ context.Context, x string) error {
-				if x == c.nodes[1] && len(checks) < 3 {
-					checks = append(checks, time.Now())
-					return errors.New("not yet")
+		t.Run("boot of "+boot.String(), func(t *testing.T) {
+			runWithBMCs(t, size{nodes: 2, step: 1}, func(t *testing.T, sc *scenario) {
+				var checks []time.Time
+				sc.session.ReadyTimeout = 2 * time.Hour
+				sc.SetBootTime(sc.nodes[0], boot)
+				sc.session.Health = func(_ context.Context, node string) error {
+					if node == sc.nodes[1] && len(checks) < 3 {
+						checks = append(checks, time.Now())
+						return errors.New("not yet")
+					}
+					return nil
 				}
-				return nil
-			}
-			require.NoError(t, c.runSession())
-			require.Equal(t, want, checks[2].Sub(checks[1]))
+
+				require.NoError(t, sc.runSession())
+
+				require.Equal(t, want, checks[2].Sub(checks[1]))
+			})
 		})
 	}
 }
 
-// Clients of the CRUS API take each node outside the failed group for upgraded.
+// Clients of the CRUS API assume that every node outside the failed group was upgraded.
 func TestSleepingNodeThatIsLeftJoinsTheFailedGroup(t *testing.T) {
-	runWithBMCs(t, 2, 2, func(t *testing.T, c *scenario) {
-		c.useScontrolReboot(slurmForReboots)
-		c.s.Spec, c.s.Groups = spec, c.w.Groups()
-		c.Suspend(c.nodes[1])
-		requireDeferred(t, c.runSession(), c.nodes[1])
-		c.requireBoots(0, c.nodes[1])
-		require.Equal(t, c.nodes[1:], c.GroupMembers("failed"))
+	runWithBMCs(t, size{nodes: 2, step: 2}, func(t *testing.T, sc *scenario) {
+		sc.useScontrolReboot(slurmForReboots)
+		sc.session.Spec = spec
+		sc.session.Groups = sc.cluster.Groups()
+		sc.Suspend(sc.nodes[1])
+
+		err := sc.runSession()
+
+		requireDeferred(t, err, sc.nodes[1])
+		sc.requireBoots(0, sc.nodes[1])
+		require.Equal(t, sc.nodes[1:], sc.GroupMembers("failed"))
 	})
 }
 
 // The node keeps the administrator's reason, so Slurm has no mark of the failure.
 func TestContinueDoesNotSkipANodeThatTheUpgradeBroke(t *testing.T) {
-	runScenario(t, 2, 1, func(t *testing.T, c *scenario) {
-		x := c.nodes[1]
-		c.Drain(x, "ticket 4711")
-		c.SetBootFault(x, memcompute.NeverBoots)
-		jobs, id := c.submitToService()
+	runScenario(t, size{nodes: 2, step: 1}, func(t *testing.T, sc *scenario) {
+		node := sc.nodes[1]
+		sc.Drain(node, "ticket 4711")
+		sc.SetBootFault(node, memcompute.NeverBoots)
+		jobs, id := sc.submitToService()
+
 		for range 3 {
 			status, err := jobs.Wait(t.Context(), id)
 			require.NoError(t, err)
-			require.Error(t, status.Err(), "%+v", hostNamed(status, x))
-			require.NotEqual(t, job.HostDeferred, hostNamed(status, x).State)
+			require.Error(t, status.Err(), "%+v", hostNamed(status, node))
+			require.NotEqual(t, job.HostDeferred, hostNamed(status, node).State)
 			require.NoError(t, jobs.Continue(t.Context(), id))
 		}
 	})
