@@ -47,19 +47,25 @@ func (l *Lab) newControlHandler() http.Handler {
 	mux.HandleFunc("GET /lab/fault", func(w http.ResponseWriter, _ *http.Request) {
 		writeJSON(w, map[string]any{"unfired": append([]string{}, l.cluster.UnfiredFaults()...)})
 	})
+
 	mux.HandleFunc("POST /lab/fault", handleJSON(`{"op":"power.set","host":"ncn-w001","kind":"ignore"}`, l.InjectFault))
+
 	const budget = `{"namespace":"services","name":"web","labels":{"app":"web"},"maxUnavailable":"0"}`
 	mux.HandleFunc("POST /lab/budget", handleJSON(budget, l.addDisruptionBudget))
 	mux.HandleFunc("DELETE /lab/budget", handleJSON(budget, l.removeDisruptionBudget))
+
 	const cordon = `{"node":"ncn-w001","by":"ops"}`
 	mux.HandleFunc("POST /lab/cordon", handleJSON(cordon, l.cordonNode))
 	mux.HandleFunc("DELETE /lab/cordon", handleJSON(cordon, l.uncordonNode))
+
 	const lock = `{"node":"ncn-w001","by":"alice","reason":"firmware update"}`
 	mux.HandleFunc("POST /lab/lock", handleJSON(lock, l.lockBMC))
 	mux.HandleFunc("DELETE /lab/lock", handleJSON(lock, l.unlockBMC))
+
 	mux.HandleFunc("POST /lab/replace", handleJSON(`{"node":"ncn-w001","part":"disks"}`, l.replaceBoardOrDisks))
 	mux.HandleFunc("POST /lab/break", handleJSON(`{"image":"boot-images/IMAGE_ID"}`, l.makeImageUnbootable))
 	mux.HandleFunc("POST /lab/installer", handleJSON(`{"node":"worker1","fault":"fails"}`, l.breakInstaller))
+
 	const nodes = `{"nodes":["worker1"]}`
 	mux.HandleFunc("POST /lab/need-reboot", handleJSON(nodes, l.requireReboot))
 	mux.HandleFunc("POST /lab/crash", handleJSON(nodes, l.cutPower))
@@ -102,6 +108,7 @@ func (l *Lab) addDisruptionBudget(b Budget) error {
 		return lifecycle.Invalid.Errorf(
 			"give a name, and one of maxUnavailable and minAvailable, such as \"0\" or \"50%%\"")
 	}
+
 	l.cluster.Kubernetes().AddBudget(kube.PodDisruptionBudget{
 		Meta: kube.Meta{Namespace: b.Namespace, Name: b.Name}, Selector: &kube.Selector{MatchLabels: b.Labels},
 		MaxUnavailable: b.MaxUnavailable, MinAvailable: b.MinAvailable,
@@ -137,18 +144,18 @@ func (l *Lab) checkKubernetesNodeExists(node string) error {
 	return nil
 }
 
-func (l *Lab) lockBMC(k Lock) error {
+func (l *Lab) lockBMC(lock Lock) error {
 	if !l.cfg.hasCSM() {
 		return lifecycle.Invalid.Errorf("only a lab with CSM has locks")
 	}
-	if l.cluster.Machine(k.Node) == nil {
-		return lifecycle.Invalid.Errorf("there is no node %q in the lab", k.Node)
+	if l.cluster.Machine(lock.Node) == nil {
+		return lifecycle.Invalid.Errorf("there is no node %q in the lab", lock.Node)
 	}
-	l.cluster.LockBMC(k.Node, k.By, k.Reason)
+	l.cluster.LockBMC(lock.Node, lock.By, lock.Reason)
 	return nil
 }
 
-func (l *Lab) unlockBMC(k Lock) error {
-	l.cluster.UnlockBMC(k.Node)
+func (l *Lab) unlockBMC(lock Lock) error {
+	l.cluster.UnlockBMC(lock.Node)
 	return nil
 }

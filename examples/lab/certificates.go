@@ -29,6 +29,7 @@ func newCertificateAuthority(name string) (*certificateAuthority, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	leaf, key, err := newCertificate(&x509.Certificate{
 		Subject: pkix.Name{CommonName: name}, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
 		KeyUsage:    x509.KeyUsageDigitalSignature,
@@ -37,6 +38,7 @@ func newCertificateAuthority(name string) (*certificateAuthority, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	keyDER, err := x509.MarshalPKCS8PrivateKey(key)
 	encode := func(kind string, der []byte) string {
 		return string(pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}))
@@ -59,6 +61,7 @@ func newCertificate(
 	if parent == nil {
 		parent, parentKey = c, key
 	}
+
 	c.NotBefore, c.NotAfter = time.Now().Add(-time.Hour), time.Now().AddDate(1, 0, 0)
 	der, err := x509.CreateCertificate(rand.Reader, c, parent, &key.PublicKey, parentKey)
 	if err != nil {

@@ -34,25 +34,23 @@ func (c *Config) setDefaultsAndValidate() error {
 	}
 	c.Release = cmp.Or(c.Release, fakes.CSM16)
 
-	invalid := func(format string, args ...any) error {
-		return lifecycle.Invalid.Errorf(format, args...)
-	}
-	counted := c.Masters != 0 || c.Workers != 0 || c.Storage != 0 || c.Standalone != 0 || len(c.Nodes) > 0
+	hasNodes := c.Masters != 0 || c.Workers != 0 || c.Storage != 0 || c.Standalone != 0 || len(c.Nodes) > 0
 	switch {
 	case c.Dir == "":
-		return invalid("Config.Dir is empty: name a directory for the lab's files")
+		return lifecycle.Invalid.Errorf("Config.Dir is empty: name a directory for the lab's files")
 	case c.Speed < 0 || math.IsNaN(c.Speed) || math.IsInf(c.Speed, 0):
-		return invalid("invalid speed %v: must be a factor relative to real machines, such as 100", c.Speed)
+		return lifecycle.Invalid.Errorf("invalid speed %v: must be a factor relative to real machines, such as 100", c.Speed)
 	case !slices.Contains([]fakes.Release{fakes.CSM12, fakes.CSM14, fakes.CSM16, fakes.CSM17}, c.Release):
-		return invalid("unknown release %q: must be 1.2, 1.4, 1.6 or 1.7", c.Release)
+		return lifecycle.Invalid.Errorf("unknown release %q: must be 1.2, 1.4, 1.6 or 1.7", c.Release)
 	case c.Masters < 0 || c.Workers < 0 || c.Storage < 0 || c.Standalone < 0:
-		return invalid("the number of nodes must not be negative")
+		return lifecycle.Invalid.Errorf("the number of nodes must not be negative")
 	case c.BSS != "" && c.SLS == "":
-		return invalid("a BSS dump identifies nodes by xname: also provide the matching SLS dump")
-	case c.SLS != "" && counted:
-		return invalid("the SLS dump defines the nodes: remove the node counts")
+		return lifecycle.Invalid.Errorf("a BSS dump identifies nodes by xname: also provide the matching SLS dump")
+	case c.SLS != "" && hasNodes:
+		return lifecycle.Invalid.Errorf("the SLS dump defines the nodes: remove the node counts")
 	}
-	if c.SLS == "" && !counted {
+
+	if c.SLS == "" && !hasNodes {
 		c.Masters, c.Workers, c.Storage = 3, 3, 3
 	}
 	return nil
@@ -78,7 +76,10 @@ func (l *Lab) createFakeCluster() (sls []byte, err error) {
 	if l.cfg.Kubeadm {
 		return nil, l.createKubeadmCluster(layout)
 	}
+	return l.createCSMCluster(layout)
+}
 
+func (l *Lab) createCSMCluster(layout fakes.Layout) (sls []byte, err error) {
 	layout.Masters, layout.Workers, layout.Storage = l.cfg.Masters, l.cfg.Workers, l.cfg.Storage
 	layout.Compute = 40
 	layout.Release = l.cfg.Release
@@ -102,21 +103,28 @@ func (l *Lab) createFakeCluster() (sls []byte, err error) {
 	compute.CreateGroup("compute-booting")
 	compute.CreateGroup("compute-failed")
 	compute.CreateBOSTemplate("compute-v2", "compute-all")
+
 	l.nodes, err = l.cluster.Nodes(context.Background())
 	if err != nil {
 		return nil, err
 	}
-	if l.cfg.BSS == "" {
-		return sls, nil
+	if l.cfg.BSS != "" {
+		if err := l.loadBSSDump(); err != nil {
+			return nil, err
+		}
 	}
+	return sls, nil
+}
 
+func (l *Lab) loadBSSDump() error {
 	dump, err := readDump(l.cfg.BSS)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	if err := l.cluster.LoadBSS(bytes.NewReader(dump)); err != nil {
-		return nil, lifecycle.KindOf(err).Errorf("%s: %w", l.cfg.BSS, err)
+		return lifecycle.KindOf(err).Errorf("%s: %w", l.cfg.BSS, err)
 	}
+
 	for _, n := range l.nodes { // the dump may have been taken while a node was armed
 		if l.readNodeState(n).Armed {
 			l.cfg.Log.Warn("this node is armed in the dump, so the lab does not report it as a violation",
@@ -124,7 +132,7 @@ func (l *Lab) createFakeCluster() (sls []byte, err error) {
 			l.cluster.AllowArmed(n.Name)
 		}
 	}
-	return sls, nil
+	return nil
 }
 
 func readDump(path string) ([]byte, error) {

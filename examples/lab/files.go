@@ -85,6 +85,7 @@ func (l *Lab) createDirUnlessInUse(ctx context.Context) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return wrapWriteError(err)
 	}
+
 	l.dir = dir
 	if gateway, ok := l.findRunningLab(ctx); ok {
 		return lifecycle.Conflict.Errorf("another lab is using %s at %s: stop it, or choose another directory", dir,
@@ -112,6 +113,7 @@ func (l *Lab) findRunningLab(ctx context.Context) (gateway string, ok bool) {
 		return "", false
 	}
 	defer resp.Body.Close()
+
 	var about labInfo
 	err = json.NewDecoder(resp.Body).Decode(&about)
 	return gateway, err == nil && about.Dir == l.dir
@@ -142,15 +144,16 @@ func loadOrCreateClientKey(path string) (ssh.Signer, error) {
 
 // writeSiteAndAccessFiles writes the files that programs need. The site file is written last,
 // because it refers to the others.
-func (l *Lab) writeSiteAndAccessFiles(f accessInfo) error {
-	known, err := l.renderKnownHosts(f.ssh)
+func (l *Lab) writeSiteAndAccessFiles(access accessInfo) error {
+	knownHosts, err := l.renderKnownHosts(access.ssh)
 	if err != nil {
 		return err
 	}
-	credentials, err := json.MarshalIndent(f.secrets, "", "  ")
+	credentials, err := json.MarshalIndent(access.secrets, "", "  ")
 	if err != nil {
 		return err
 	}
+
 	var text []byte
 	switch {
 	case l.cfg.Standalone > 0:
@@ -158,51 +161,53 @@ func (l *Lab) writeSiteAndAccessFiles(f accessInfo) error {
 	case l.cfg.Kubeadm:
 		text, err = l.writeKubeadmFilesAndRenderSite()
 	default:
-		text, err = l.writeCSMFilesAndRenderSite(f, known)
+		text, err = l.writeCSMFilesAndRenderSite(access, knownHosts)
 	}
 	if err != nil {
 		return err
 	}
+
 	if l.cfg.hasKubernetes() {
-		if err := writeFileIfChanged(filepath.Join(l.dir, kubeconfigFile), f.kubeconfig); err != nil {
+		if err := writeFileIfChanged(filepath.Join(l.dir, kubeconfigFile), access.kubeconfig); err != nil {
 			return err
 		}
 	}
 	return errors.Join(
-		writeFileIfChanged(filepath.Join(l.dir, knownHostsFile), known),
+		writeFileIfChanged(filepath.Join(l.dir, knownHostsFile), knownHosts),
 		writeFileIfChanged(filepath.Join(l.dir, credentialsFile), append(credentials, '\n')),
-		writeFileIfChanged(filepath.Join(l.dir, controlFile), []byte(f.gateway+"\n")),
-		writeFileIfChanged(l.ServerConfigPath(), f.issuer.renderServerConfig()),
+		writeFileIfChanged(filepath.Join(l.dir, controlFile), []byte(access.gateway+"\n")),
+		writeFileIfChanged(l.ServerConfigPath(), access.issuer.renderServerConfig()),
 		writeFileIfChanged(l.SiteFile(), append([]byte(siteFileHeading), text...)),
 	)
 }
 
-func (l *Lab) writeCSMFilesAndRenderSite(f accessInfo, knownHosts []byte) ([]byte, error) {
+func (l *Lab) writeCSMFilesAndRenderSite(access accessInfo, knownHosts []byte) ([]byte, error) {
 	err := errors.Join(
-		writeFileIfChanged(filepath.Join(l.dir, serviceAccountFile), []byte(f.serviceAccount.Reveal())),
+		writeFileIfChanged(filepath.Join(l.dir, serviceAccountFile), []byte(access.serviceAccount.Reveal())),
 		writeFileIfChanged(filepath.Join(l.dir, docsFile), fakes.BuildEmptyRPM("docs-csm", "1.5.12", "1", "noarch")),
 	)
 	if err != nil {
 		return nil, err
 	}
+
 	if l.cfg.Secured {
 		return l.writeMasterFilesAndRenderSite(knownHosts)
 	}
-	return yaml.Marshal(l.buildSiteFile(f))
+	return yaml.Marshal(l.buildSiteFile(access))
 }
 
 // buildSiteFile leaves paths relative, so that the directory can be moved.
-func (l *Lab) buildSiteFile(f accessInfo) site.File {
+func (l *Lab) buildSiteFile(access accessInfo) site.File {
 	bmcs := site.BMCs{Locks: &site.Locks{}}
 	if l.cfg.Redfish {
-		bmcs.Protocols, bmcs.Pins = []site.Protocol{site.Redfish, site.IPMI}, f.pins
+		bmcs.Protocols, bmcs.Pins = []site.Protocol{site.Redfish, site.IPMI}, access.pins
 	}
 	return site.File{
 		Cluster:     "lab",
-		Gateway:     f.gateway,
+		Gateway:     access.gateway,
 		Credentials: credentialsFile,
 		Kubeconfig:  kubeconfigFile,
-		Etcd:        f.etcd,
+		Etcd:        access.etcd,
 		Slurm:       l.slurmNode(),
 		Compute:     site.Compute{Settle: lifecycle.Duration(time.Millisecond)}, // slurmctld never crashes here
 		SSH:         site.SSH{User: "root", Key: keyFile, KnownHosts: knownHostsFile},
@@ -213,7 +218,7 @@ func (l *Lab) buildSiteFile(f accessInfo) site.File {
 		Settle:      lifecycle.Duration(l.cfg.scaleAndClampInterval(10 * time.Second)),
 		Poll:        lifecycle.Duration(l.cfg.scaleAndClampInterval(20 * time.Second)),
 
-		BackupStoreID: f.storeID,
+		BackupStoreID: access.storeID,
 	}
 }
 
@@ -221,9 +226,9 @@ func (l *Lab) slurmNode() string { return l.nodes[len(l.nodes)-1].Name }
 
 // nodeAddresses returns where SSH, the BMC and the health checks of each node listen.
 func (l *Lab) nodeAddresses() map[string]site.Node {
-	f, nodes := l.access, map[string]site.Node{}
+	nodes := map[string]site.Node{}
 	for _, n := range l.nodes {
-		nodes[n.Name] = site.Node{Addr: f.ssh[n.Name], BMC: f.bmcs[n.Name]}
+		nodes[n.Name] = site.Node{Addr: l.access.ssh[n.Name], BMC: l.access.bmcs[n.Name]}
 	}
 	return nodes
 }

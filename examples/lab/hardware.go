@@ -44,6 +44,7 @@ func (l *Lab) makeImageUnbootable(b BrokenImage) error {
 	case !l.cfg.Kubeadm && !isInS3:
 		return lifecycle.Invalid.Errorf("the image %q is not a path under ncn-images or boot-images", b.Image)
 	}
+
 	l.cluster.BreakBootImage(b.Image)
 	return nil
 }
@@ -67,6 +68,7 @@ func (l *Lab) breakInstaller(b brokenInstaller) error {
 	case !slices.Contains(faults, b.Fault):
 		return lifecycle.Invalid.Errorf("unknown fault %q: must be one of %q", b.Fault, faults)
 	}
+
 	m.BreakInstaller(b.Fault)
 	return nil
 }
@@ -79,6 +81,7 @@ func (l *Lab) findMachines(list nodeList) (machines []*fakes.Machine, err error)
 	if len(list.Nodes) == 0 {
 		return nil, lifecycle.Invalid.Errorf("name at least one node")
 	}
+
 	for _, name := range list.Nodes {
 		m := l.cluster.Machine(name)
 		if m == nil {

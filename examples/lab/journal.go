@@ -25,6 +25,7 @@ func (l *Lab) moveOldState() error {
 		if _, err := os.Stat(filepath.Join(l.dir, wireFile)); err != nil {
 			return lifecycle.Conflict.Errorf("%s was not created by a lab: choose another directory", path)
 		}
+
 		if err := os.MkdirAll(old, 0o700); err != nil {
 			return wrapWriteError(err)
 		}
@@ -43,6 +44,7 @@ func (l *Lab) unreadableRunViolations(ctx context.Context) []fakes.Violation {
 	if err != nil {
 		return []fakes.Violation{newJournalViolation(err)}
 	}
+
 	var all []fakes.Violation
 	for _, h := range heads {
 		if h.Err != nil {

@@ -3,6 +3,7 @@ package lab
 import (
 	"context"
 	"net/http"
+	"slices"
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
@@ -12,22 +13,24 @@ import (
 
 // serveKube serves the Kubernetes API on a separate address, because some of its paths collide with
 // the gateway's. It uses TLS, because client-go does not send tokens over plain HTTP.
-func (l *Lab) serveKube(ctx context.Context, f *accessInfo) error {
+func (l *Lab) serveKube(ctx context.Context, access *accessInfo) error {
 	if !l.cfg.hasKubernetes() {
 		return nil
 	}
+
 	ca, err := newCertificateAuthority("kubernetes")
 	if err != nil {
 		return err
 	}
-	f.kubeToken = lifecycle.NewSecret(randomHex(16))
-	l.cluster.RegisterSecret(f.kubeToken.Reveal())
+	access.kubeToken = lifecycle.NewSecret(randomHex(16))
+	l.cluster.RegisterSecret(access.kubeToken.Reveal())
+
 	api := fakekube.New(fakekube.Config{
-		Cluster: l.cluster, Token: f.kubeToken, NodeAddrs: f.ssh, OnEvent: l.wire.recordKubeRequest,
+		Cluster: l.cluster, Token: access.kubeToken, NodeAddrs: access.ssh, OnEvent: l.wire.recordKubeRequest,
 	})
 	url, err := l.startHTTPServer(ctx, api, ca.serverTLSConfig())
 	l.closers = append(l.closers, func() error { api.Close(); return nil })
-	f.kubeconfig = fakekube.Kubeconfig(url, f.kubeToken, ca.root)
+	access.kubeconfig = fakekube.Kubeconfig(url, access.kubeToken, ca.root)
 	return err
 }
 
@@ -37,11 +40,12 @@ func (r *eventRecorder) recordKubeRequest(e fakekube.Event) {
 	if e.Verb == "list" || e.Verb == "" {
 		return
 	}
-	d := &HTTPDetail{Method: e.Method, Path: e.Path, Status: e.Status}
+
+	detail := &HTTPDetail{Method: e.Method, Path: e.Path, Status: e.Status}
 	if e.Verb != "get" && e.Verb != "watch" && e.Body != "" {
-		d.Body = rawOrQuotedJSON(e.Body)
+		detail.Body = rawOrQuotedJSON(e.Body)
 	}
-	r.recordEvent(Event{Source: Kubernetes, Node: r.nodeOfKubeRequest(e), What: e.Verb + " " + e.Resource, HTTP: d})
+	r.recordEvent(Event{Source: Kubernetes, Node: r.nodeOfKubeRequest(e), What: e.Verb + " " + e.Resource, HTTP: detail})
 }
 
 // nodeOfKubeRequest returns the node that a request names, or the node of the pod that a request
@@ -58,9 +62,9 @@ func (r *eventRecorder) nodeOfKubeRequest(e fakekube.Event) string {
 	if !mayRemove || !namesPod {
 		return ""
 	}
-	pod, calls := words[1]+"/"+words[3], r.cluster.Calls()
-	for i := len(calls) - 1; i >= 0; i-- {
-		c := calls[i]
+
+	pod := words[1] + "/" + words[3]
+	for _, c := range slices.Backward(r.cluster.Calls()) {
 		isRemoval := c.Op == fakes.KubeEvict || c.Op == fakes.KubeDeletePod
 		if isRemoval && c.Name == pod {
 			return c.Host

@@ -1,15 +1,11 @@
 package lab
 
 import (
-	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"net"
 	"net/http"
 	"net/netip"
-	"os"
-	"path/filepath"
 	"strings"
 	"time"
 
@@ -18,7 +14,6 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/fakeetcd"
 	"github.com/ncnkit/lifecycle/kube"
-	"github.com/ncnkit/lifecycle/ncn/netboot"
 )
 
 // This file implements [Config.Kubeadm].
@@ -37,13 +32,14 @@ const (
 var kubeadmImages = []string{"debian/12", "debian/13", "debian/14"}
 
 func (c *Config) checkHasNoCSMOptions(layout string) error {
-	for _, option := range []struct {
+	csmOptions := []struct {
 		name  string
 		isSet bool
 	}{
 		{"storage", c.Storage != 0}, {"release", c.Release != ""}, {"secured", c.Secured},
 		{"sls", c.SLS != ""}, {"bss", c.BSS != ""}, {"nodes", len(c.Nodes) > 0}, {"samples", c.Samples},
-	} {
+	}
+	for _, option := range csmOptions {
 		if option.isSet {
 			return lifecycle.Invalid.Errorf("the option %s is only for CSM: remove it, or remove %s",
 				option.name, layout)
@@ -83,6 +79,7 @@ func (l *Lab) createKubeadmCluster(layout fakes.Layout) (err error) {
 	if err := l.checkLoopbackHas(bootServerIP); err != nil {
 		return err
 	}
+
 	l.cluster = fakes.New(layout)
 	for i, n := range layout.Nodes {
 		if err := l.checkLoopbackHas(n.Addr); err != nil {
@@ -94,12 +91,14 @@ func (l *Lab) createKubeadmCluster(layout fakes.Layout) (err error) {
 				node.Labels["pool"] = "gpu"
 			}
 		})
+
 		m := l.cluster.Machine(n.Name)
 		m.PutNetworkFirst()
 		if err := putSiteName(m); err != nil {
 			return err
 		}
 	}
+
 	l.nodes, err = l.cluster.Nodes(l.base)
 	return err
 }
@@ -140,6 +139,7 @@ func (l *Lab) connectBootNetwork() {
 	l.cluster.Netboot(l.journal) // only reads which nodes are armed
 	network := l.trackInFlightRequests(http.HandlerFunc(l.forwardBootRequest))
 	l.cluster.ServeBoot(network)
+
 	l.work.Go(func() {
 		ticker := time.NewTicker(time.Second)
 		defer ticker.Stop()
@@ -163,6 +163,7 @@ func (l *Lab) forwardBootRequest(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(http.StatusBadGateway)
 		return
 	}
+
 	for _, n := range l.nodes {
 		if n.Addr == ip {
 			detail := &HTTPDetail{Method: r.Method, Path: r.URL.Path, Status: status}
@@ -181,6 +182,7 @@ func (l *Lab) queryBootServer(fromIP string, r *http.Request) (status int, body 
 	r.RequestURI = ""
 	r.Host = l.access.bootServerAddr()
 	r.URL.Host = r.Host
+
 	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(fromIP)}}
 	transport := http.Transport{DialContext: dialer.DialContext, DisableKeepAlives: true}
 	response, err := transport.RoundTrip(r)
@@ -190,108 +192,4 @@ func (l *Lab) queryBootServer(fromIP string, r *http.Request) (status int, body 
 	defer response.Body.Close()
 	body, err = io.ReadAll(response.Body)
 	return response.StatusCode, body, err
-}
-
-// writeKubeadmFilesAndRenderSite writes the files that only this lab needs and returns the
-// site file that has an installer.
-func (l *Lab) writeKubeadmFilesAndRenderSite() ([]byte, error) {
-	err := errors.Join(
-		l.fillBootDir(),
-		writeFileIfChanged(filepath.Join(l.dir, plainSiteFile), []byte(siteFileHeading+plainSite+l.renderPace())),
-		writeFileIfChanged(filepath.Join(l.dir, envFile), l.access.issuer.renderShellVariables()),
-	)
-	if err != nil {
-		return nil, err
-	}
-
-	f := l.access
-	text := fmt.Sprintf(netbootSite, f.storeID, strings.Join(f.etcd, `", "`), f.bootServerAddr(), kubeadmImages[0])
-	if l.cfg.Redfish {
-		text += l.renderRedfishKeys()
-	}
-	return []byte(text + l.renderInventory() + l.renderPace()), nil
-}
-
-// renderRedfishKeys returns keys for the section bmcs.
-func (l *Lab) renderRedfishKeys() string {
-	text := []byte("  protocols: [redfish, ipmi]\n  pins:\n")
-	for _, n := range l.nodes {
-		bmc := l.access.bmcs[n.Name]
-		text = fmt.Appendf(text, "    %q: [%q]\n", bmc, l.access.pins[bmc][0])
-	}
-	return string(text)
-}
-
-func (l *Lab) renderInventory() string {
-	f, text := l.access, []byte("inventory: file\nnodes:\n")
-	for _, n := range l.nodes {
-		text = fmt.Appendf(text, "  %s: {role: %s, addr: %q, bmc: %q}\n", n.Name, n.Role, f.ssh[n.Name], f.bmcs[n.Name])
-	}
-	return string(text)
-}
-
-func (l *Lab) renderPace() string {
-	return fmt.Sprintf("\n# Only for the lab's fast machines.\nsettle: %v\npoll: %v\n",
-		l.cfg.scaleAndClampInterval(10*time.Second), l.cfg.scaleAndClampInterval(20*time.Second))
-}
-
-// plainSite is the site file of docs/guides/kubernetes-reboots.md.
-const plainSite = `cluster: lab
-inventory: kubernetes
-kubeconfig: ../kubeconfig
-ssh: {key: ../id_ed25519, knownHosts: ../known_hosts}
-journal: ../journal
-`
-
-// netbootSite begins the site file of docs/guides/reinstall.md.
-const netbootSite = `cluster: lab
-kubeconfig: kubeconfig
-ssh: {key: id_ed25519, knownHosts: known_hosts}
-credentials: credentials.json
-journal: journal
-backups: backups
-backupStoreID: %q
-archive: {paths: {master: [/etc/site], worker: [/etc/site]}}
-etcd: ["%s"]
-installer:
-  netboot: {url: "http://%s", root: boot, image: %s}
-  join: kubeadm
-bmcs:
-  networkFirst: true
-`
-
-// fillBootDir writes the shipped templates for FAI, and placeholders for the files of the
-// images. Existing files stay, because the user may have edited them.
-func (l *Lab) fillBootDir() error {
-	templates, err := netboot.Templates("fai")
-	if err != nil {
-		return err
-	}
-	names, err := fs.Glob(templates, "kickstarts/*")
-	if err != nil {
-		return err
-	}
-	files := map[string][]byte{}
-	for _, name := range names {
-		files[name], err = fs.ReadFile(templates, name)
-		if err != nil {
-			return err
-		}
-	}
-	for _, image := range kubeadmImages {
-		for _, suffix := range []string{".linux", ".initrd", ".squashfs", ".base.tar.zst"} {
-			files["kickstarts/"+strings.ReplaceAll(image, "/", "-")+suffix] = []byte("\x00 placeholder\n")
-		}
-	}
-
-	for name, data := range files {
-		path := filepath.Join(l.dir, bootDir, name)
-		if _, err := os.Lstat(path); !errors.Is(err, fs.ErrNotExist) {
-			continue
-		}
-		if err := writeFileIfChanged(path, data); err != nil {
-			return err
-		}
-	}
-	return nil
 }

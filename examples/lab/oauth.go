@@ -35,14 +35,17 @@ func newTokenIssuer(url string, client credential) (*tokenIssuer, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	id := randomHex(8)
-	signer, err := jose.NewSigner(jose.SigningKey{Algorithm: jose.ES256, Key: jose.JSONWebKey{Key: key, KeyID: id}},
-		nil)
+	private := jose.JSONWebKey{Key: key, KeyID: id}
+	signer, err := jose.NewSigner(jose.SigningKey{Algorithm: jose.ES256, Key: private}, nil)
 	if err != nil {
 		return nil, err
 	}
+
 	public := jose.JSONWebKey{Key: key.Public(), KeyID: id, Algorithm: string(jose.ES256), Use: "sig"}
-	return &tokenIssuer{url, client, jose.JSONWebKeySet{Keys: []jose.JSONWebKey{public}}, signer}, nil
+	keys := jose.JSONWebKeySet{Keys: []jose.JSONWebKey{public}}
+	return &tokenIssuer{url: url, client: client, keys: keys, signer: signer}, nil
 }
 
 // handleTokenRequest responds to a client-credentials grant (RFC 6749, section 4.4) with a JWT. A
@@ -53,6 +56,7 @@ func (i *tokenIssuer) handleTokenRequest(w http.ResponseWriter, r *http.Request)
 		w.WriteHeader(code)
 		fmt.Fprintf(w, "{%q:%q}\n", "error", reason)
 	}
+
 	id, secret, basic := r.BasicAuth()
 	if !basic {
 		id, secret = r.PostFormValue("client_id"), r.PostFormValue("client_secret")
@@ -61,6 +65,7 @@ func (i *tokenIssuer) handleTokenRequest(w http.ResponseWriter, r *http.Request)
 	if len(scopes) == 0 {
 		scopes = []string{"admin", "read"}
 	}
+
 	switch {
 	case r.PostFormValue("grant_type") != "client_credentials":
 		reject(http.StatusBadRequest, "unsupported_grant_type")
@@ -73,7 +78,8 @@ func (i *tokenIssuer) handleTokenRequest(w http.ResponseWriter, r *http.Request)
 		return
 	}
 
-	now, scope := time.Now(), strings.Join(scopes, " ")
+	now := time.Now()
+	scope := strings.Join(scopes, " ")
 	token, err := jwt.Signed(i.signer).Claims(jwt.Claims{
 		Issuer: i.url, Subject: id, Audience: jwt.Audience{Audience}, IssuedAt: jwt.NewNumericDate(now),
 		Expiry: jwt.NewNumericDate(now.Add(tokenLifetime)),
@@ -82,6 +88,7 @@ func (i *tokenIssuer) handleTokenRequest(w http.ResponseWriter, r *http.Request)
 		reject(http.StatusInternalServerError, "server_error")
 		return
 	}
+
 	w.Header().Set("Cache-Control", "no-store")
 	writeJSON(w, map[string]any{
 		"access_token": token, "token_type": "Bearer", "expires_in": int(tokenLifetime.Seconds()), "scope": scope,

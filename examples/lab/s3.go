@@ -35,7 +35,10 @@ type fakeBucket struct {
 
 func newBucket(store backup.Store, gateway http.Handler) *fakeBucket {
 	return &fakeBucket{
-		store, gateway, credential{randomHex(10), randomHex(20)}, credential{randomHex(10), randomHex(20)},
+		store:   store,
+		gateway: gateway,
+		user:    credential{Username: randomHex(10), Password: randomHex(20)},
+		role:    credential{Username: randomHex(10), Password: randomHex(20)},
 	}
 }
 
@@ -43,6 +46,7 @@ func (b *fakeBucket) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	name, key, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/"), "/")
 	query := r.URL.Query()
 	query.Del("x-id") // names the operation, for logs
+
 	switch {
 	case name == "" && r.PostFormValue("Action") == "AssumeRoleWithWebIdentity":
 		b.assumeRole(w, r)
@@ -75,22 +79,24 @@ func (b *fakeBucket) serveObject(w http.ResponseWriter, r *http.Request, key str
 	case http.MethodPut:
 		return b.store.Put(r.Context(), key, r.Body)
 	case http.MethodDelete:
-		err := b.store.Delete(r.Context(), key)
-		if err == nil {
-			w.WriteHeader(http.StatusNoContent)
+		if err := b.store.Delete(r.Context(), key); err != nil {
+			return err
 		}
-		return err
+		w.WriteHeader(http.StatusNoContent)
+		return nil
 	}
+
 	object, err := b.store.Get(r.Context(), key)
 	if err != nil {
 		return err
 	}
 	defer object.Close()
 	data, err := io.ReadAll(object)
-	if err == nil {
-		http.ServeContent(w, r, "", time.Time{}, bytes.NewReader(data))
+	if err != nil {
+		return err
 	}
-	return err
+	http.ServeContent(w, r, "", time.Time{}, bytes.NewReader(data))
+	return nil
 }
 
 func (b *fakeBucket) listObjects(w http.ResponseWriter, r *http.Request) {
@@ -99,6 +105,7 @@ func (b *fakeBucket) listObjects(w http.ResponseWriter, r *http.Request) {
 		writeS3Error(w, http.StatusInternalServerError, "InternalError")
 		return
 	}
+
 	type entry struct {
 		Key          string
 		Size         int64
@@ -119,12 +126,14 @@ func (b *fakeBucket) assumeRole(w http.ResponseWriter, r *http.Request) {
 	response := httptest.NewRecorder()
 	probe.Header.Set("Authorization", "Bearer "+r.PostFormValue("WebIdentityToken"))
 	b.gateway.ServeHTTP(response, probe)
+
 	isTokenRejected := response.Code == http.StatusUnauthorized || response.Code == http.StatusForbidden
 	if isTokenRejected || r.PostFormValue("RoleArn") != RoleARN {
 		w.WriteHeader(http.StatusForbidden)
 		fmt.Fprint(w, "<ErrorResponse><Error><Code>AccessDenied</Code></Error></ErrorResponse>")
 		return
 	}
+
 	fmt.Fprintf(w, "<AssumeRoleWithWebIdentityResponse><AssumeRoleWithWebIdentityResult><Credentials>"+
 		"<AccessKeyId>%s</AccessKeyId><SecretAccessKey>%s</SecretAccessKey><SessionToken>lab</SessionToken>"+
 		"</Credentials></AssumeRoleWithWebIdentityResult></AssumeRoleWithWebIdentityResponse>",
@@ -176,6 +185,7 @@ func (r *eventRecorder) recordS3Requests(next http.Handler) http.Handler {
 		next.ServeHTTP(response, req)
 		detail := &HTTPDetail{Method: req.Method, Path: req.URL.RequestURI(), Status: response.Code}
 		r.recordEvent(Event{Source: S3, What: "request", HTTP: detail})
+
 		for name, values := range response.Header() {
 			w.Header()[name] = values
 		}

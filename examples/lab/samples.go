@@ -70,6 +70,7 @@ func (l *Lab) addSamples(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	issuer := l.access.issuer
 	env := fmt.Appendf(issuer.renderShellVariables(), "DOWNLOADS=%s\n", downloads)
 	return errors.Join(
@@ -85,6 +86,7 @@ func (l *Lab) addSampleSiteKeys() error {
 	if err != nil {
 		return err
 	}
+
 	f := site.File{CA: downloadsCAFile} // a secured lab's file names the same authority
 	if err := errors.Join(yaml.Unmarshal(text, &f), yaml.Unmarshal([]byte(sampleSiteKeys), &f)); err != nil {
 		return err
@@ -107,6 +109,7 @@ func (l *Lab) serveSampleDownloads(ctx context.Context) (url string, err error) 
 	if err := writeFileIfChanged(filepath.Join(l.dir, downloadsCAFile), []byte(ca.rootPEM)); err != nil {
 		return "", err
 	}
+
 	mux := http.NewServeMux()
 	for _, name := range []string{"kernel.tar.gz", "bios.tar.gz", "tools.tar.gz"} {
 		mux.HandleFunc("GET /"+name, func(w http.ResponseWriter, _ *http.Request) {
@@ -128,7 +131,8 @@ func writeSampleBootFiles(dir string) error {
 	if err != nil {
 		return err
 	}
-	for name, text := range map[string]string{
+
+	files := map[string]string{
 		"password-hash":                    hash.Reveal(),
 		"nodes/nodes.yaml":                 sampleBootNodes,
 		"root/kickstarts/node.ks.tmpl":     "network --hostname={{.name}}\n",
@@ -139,7 +143,8 @@ func writeSampleBootFiles(dir string) error {
 		"root/install/repo.json":           `{"name":"lab"}`,
 
 		"root/clientpkgs/rpm/mypackage-1.0-1.x86_64.rpm": string(rpm),
-	} {
+	}
+	for name, text := range files {
 		path := filepath.Join(dir, name)
 		if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 			return wrapWriteError(err)

@@ -29,6 +29,7 @@ func (f *controlFlags) callLab(ctx context.Context, method, path string, body []
 	if err != nil {
 		return fmt.Errorf("no lab was started in %s: %w", f.Dir, err)
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, method, string(bytes.TrimSpace(url))+path, bytes.NewReader(body))
@@ -71,6 +72,7 @@ func (f *controlFlags) checkInvariants(ctx context.Context, out io.Writer) error
 	if err := f.callLab(ctx, http.MethodGet, "/lab/check", nil, &response); err != nil {
 		return err
 	}
+
 	for _, b := range response.Breaches {
 		fmt.Fprintf(out, "%s: %s\n", b.Invariant, b.Detail)
 	}

@@ -54,6 +54,7 @@ func main() {
 	}
 	parsed := kong.Parse(&commands, kong.Description("Run a simulated cluster on this machine to try out ncnctl."),
 		kong.Vars{"version": "lab " + buildinfo.Version()})
+
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	var err error
 	switch parsed.Command() {
@@ -67,6 +68,7 @@ func main() {
 		err = commands.Serve.serveLab(ctx, os.Stdout, os.Stderr)
 	}
 	stop()
+
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "lab:", err)
 		os.Exit(1)
@@ -104,18 +106,19 @@ func (f *serveFlags) serveLab(ctx context.Context, out, log io.Writer) error {
 
 // buildConfig returns the lab's configuration. Node counts default to 3 per role.
 func (f *serveFlags) buildConfig() (lab.Config, error) {
-	count := func(flag *int, hasRole bool) int {
-		switch {
-		case flag != nil:
-			return *flag
-		case hasRole && f.SLS == "" && f.Standalone == nil:
-			return 3
-		}
-		return 0
+	// An SLS dump and --standalone define the nodes themselves.
+	var defaultCount, defaultStorage int
+	if f.SLS == "" && f.Standalone == nil {
+		defaultCount = 3
 	}
+	if !f.Kubeadm {
+		defaultStorage = defaultCount
+	}
+
 	cfg := lab.Config{
-		Dir: f.Dir, Kubeadm: f.Kubeadm, Standalone: count(f.Standalone, false), BSS: f.BSS, SLS: f.SLS,
-		Masters: count(f.Masters, true), Workers: count(f.Workers, true), Storage: count(f.Storage, !f.Kubeadm),
+		Dir: f.Dir, Kubeadm: f.Kubeadm, BSS: f.BSS, SLS: f.SLS,
+		Masters: valueOr(f.Masters, defaultCount), Workers: valueOr(f.Workers, defaultCount),
+		Storage: valueOr(f.Storage, defaultStorage), Standalone: valueOr(f.Standalone, 0),
 		Release: f.Release, Secured: f.Secured, Redfish: f.Redfish, Speed: f.Speed,
 		Samples: !f.Kubeadm && f.Standalone == nil,
 	}
@@ -123,6 +126,13 @@ func (f *serveFlags) buildConfig() (lab.Config, error) {
 		return cfg, errors.New("the lab would have no nodes: increase --masters, --workers or --standalone")
 	}
 	return cfg, nil
+}
+
+func valueOr(flag *int, fallback int) int {
+	if flag == nil {
+		return fallback
+	}
+	return *flag
 }
 
 func (f *serveFlags) printFirstCommands(out io.Writer, l *lab.Lab) {
@@ -141,13 +151,15 @@ func (f *serveFlags) listFirstCommands(l *lab.Lab) []string {
 	if f.Standalone != nil {
 		return []string{"doctor", "nodes", "reboot --all --dry-run", "reboot --all", "jobs", "logs host1"}
 	}
-	node, images := "worker1", "--image debian/13"
+	node := "worker1"
+	images := "--image debian/13"
 	if !f.Kubeadm {
 		kubernetes, storage := l.Cluster().Release().NextImages()
 		node = "ncn-w001"
 		images = fmt.Sprintf("--image %s:%s --storage-image %s:%s",
 			kubernetes.Path, kubernetes.Version, storage.Path, storage.Version)
 	}
+
 	return []string{
 		"nodes", "rebuild " + node + " --dry-run", "rebuild " + node, "jobs", "logs " + node, "upgrade --all " + images,
 	}
