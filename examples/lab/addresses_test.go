@@ -51,20 +51,23 @@ func requireNodesAdvertiseTheirSSHServers(t *testing.T, s *site.Site) {
 
 func TestLabHandsOutOnlyLoopbackAddresses(t *testing.T) {
 	shared := os.Getenv("LIFECYCLE_SHARED")
-	for name, cfg := range map[string]lab.Config{
+	tests := map[string]lab.Config{
 		"default": {},
 		"secured": {Secured: true, Redfish: true},
 		"dumps": {
 			SLS: filepath.Join(shared, "data", "sls-management-ncns.json"),
 			BSS: filepath.Join(shared, "data", "bss-bootparameters.json"),
 		},
-	} {
+	}
+	for name, cfg := range tests {
 		t.Run(name, func(t *testing.T) {
 			if cfg.SLS != "" && shared == "" {
 				t.Skip("LIFECYCLE_SHARED is not set: set it to the directory with a real site's dumps in data/")
 			}
+
 			cfg.Dir = t.TempDir()
 			_, s := startLab(t, cfg)
+
 			for _, file := range []string{"site.yaml", "server.yaml", "kubeconfig"} {
 				text, err := os.ReadFile(filepath.Join(cfg.Dir, file))
 				require.NoError(t, err)
@@ -104,9 +107,11 @@ func TestRewrittenSiteFileNamesNoHostOfTheRealSite(t *testing.T) {
 		"ssh: {proxyJump: jump.invalid, config: config.invalid}",
 	}, "\n")
 	text, err := l.RewriteSiteFile([]byte(original))
+
 	require.NoError(t, err)
 	require.NotContains(t, string(text), ".invalid")
 	requireLoopbackURLs(t, string(text))
+
 	var f site.File
 	require.NoError(t, yaml.Unmarshal(text, &f))
 	require.False(t, f.InCluster)
@@ -121,6 +126,7 @@ func TestRewrittenSiteFileNamesNoHostOfTheRealSite(t *testing.T) {
 func TestKubernetesInventoryRebootsTheLabsNode(t *testing.T) {
 	l, s := startLab(t, lab.Config{Masters: 1, Workers: 2, Speed: 1000})
 	requireNodesAdvertiseTheirSSHServers(t, s) // before any node is dialed
+
 	f := s.File
 	text, err := yaml.Marshal(site.File{
 		Cluster: f.Cluster, Inventory: site.FromKubernetes, Kubeconfig: f.Kubeconfig, SSH: f.SSH, Journal: f.Journal,
@@ -131,12 +137,14 @@ func TestKubernetesInventoryRebootsTheLabsNode(t *testing.T) {
 	plain, err := site.Load(l.SiteFile())
 	require.NoError(t, err)
 	defer plain.Close()
+
 	bootIDs := map[string]string{}
 	for _, m := range l.Cluster().Machines() {
 		bootIDs[m.Name()] = m.BootID()
 	}
 
 	require.NoError(t, ncn.Reboot(t.Context(), plain.NCN.Host("ncn-w002")))
+
 	for _, m := range l.Cluster().Machines() {
 		require.Equal(t, m.Name() == "ncn-w002", m.BootID() != bootIDs[m.Name()], m.Name())
 	}

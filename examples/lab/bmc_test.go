@@ -15,17 +15,20 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// Where BMCs speak both, a rebuild uses Redfish alone: nothing of it is seen over IPMI.
+// If the BMCs support both protocols, a rebuild uses only Redfish.
 func TestRebuildOverRedfish(t *testing.T) {
 	level.SkipIfQuick(t, "waits for nodes in real time")
 
 	const target = "ncn-w001"
 	l, s := startLab(t, lab.Config{Masters: 1, Workers: 2, Speed: 1000, Redfish: true})
 	require.Equal(t, []site.Protocol{site.Redfish, site.IPMI}, s.File.BMCs.Protocols)
+
 	_, err := rebuildWorker(t.Context(), s, target)
+
 	require.NoError(t, err)
 	require.Empty(t, fetchViolations(t, s))
 	require.Equal(t, 2, fetchNode(t, s, target).Generation)
+
 	require.NoError(t, s.Close())
 	require.NoError(t, l.Close())
 
@@ -45,37 +48,42 @@ func TestRebuildOverRedfish(t *testing.T) {
 			boots = append(boots, r.Boot)
 		}
 	}
+
 	require.Equal(t, []string{"ForceOff", "On"}, resets)
 	require.Len(t, boots, 5, "two checks, each undone, and the boot")
 	require.Contains(t, boots[4], "Pxe")
 	checkSecrets(t, l)
 }
 
-// The site file says that HSM is asked before BMCs are touched; what an administrator locked is
-// left alone.
+// The lab's site file enables HSM lock checks, so a BMC that an administrator locked blocks a
+// rebuild.
 func TestLockedBMC(t *testing.T) {
 	_, s := startLab(t, lab.Config{Masters: 1, Workers: 2, Speed: 1000})
 	const lock = `{"node":"ncn-w001","by":"alice","reason":"firmware update"}`
 	require.Equal(t, http.StatusNoContent, callControlAPI(t, s, http.MethodPost, "/lab/lock", lock, nil))
 	spec := ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{"ncn-w001"}, Role: ncn.Worker}
+
 	preview, err := s.Jobs().Preview(t.Context(), spec, job.SkipSteps())
 	require.NoError(t, err)
 	require.ErrorIs(t, preview.Err(), lifecycle.Conflict)
 	require.ErrorContains(t, preview.Err(), "locked")
+
 	require.Equal(t, http.StatusNoContent, callControlAPI(t, s, http.MethodDelete, "/lab/lock", lock, nil))
 	preview, err = s.Jobs().Preview(t.Context(), spec, job.SkipSteps())
 	require.NoError(t, preview.Err())
 	require.NoError(t, err)
 }
 
-// A UDP port whose number is taken in TCP is not the one for a BMC that speaks both.
+// A BMC with IPMI and Redfish needs the same port number in UDP and TCP. The lab must start even if
+// many TCP ports are in use.
 func TestPortsThatAreTaken(t *testing.T) {
 	for range 4000 {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
-			break // as many as this process may have
+			break // out of file descriptors
 		}
 		defer l.Close()
 	}
+
 	startLab(t, lab.Config{Masters: 10, Workers: 10, Storage: 10, Speed: 1000, Redfish: true})
 }

@@ -14,13 +14,14 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// A program for a real site runs against the lab unchanged: it is given another site file.
+// A program for a real site runs against the lab unchanged. It only needs the lab's site file.
 func ExampleStart() {
 	dir, err := os.MkdirTemp("", "lab")
 	if err != nil {
 		log.Fatal(err)
 	}
 	defer os.RemoveAll(dir)
+
 	ctx := context.Background()
 	l, err := lab.Start(ctx, lab.Config{Dir: dir, Workers: 1, Speed: 1000})
 	if err != nil {
@@ -33,6 +34,7 @@ func ExampleStart() {
 		log.Fatal(err)
 	}
 	defer s.Close()
+
 	err = ncn.Backup(ctx, s.NCN.Host("ncn-w001"))
 	fmt.Println("backup:", err)
 	fmt.Println("broken invariants:", len(l.Violations()))
@@ -41,20 +43,21 @@ func ExampleStart() {
 	// broken invariants: 0
 }
 
-// A program that drains a node says before what will become of its pods, and meanwhile what it
-// waits for.
+// Predict what a drain will do to a node's pods, then drain the node and log the progress.
 func Example_drain() {
 	dir, err := os.MkdirTemp("", "lab")
 	if err != nil {
 		log.Fatal(err)
 	}
 	defer os.RemoveAll(dir)
+
 	ctx := context.Background()
 	l, err := lab.Start(ctx, lab.Config{Dir: dir, Workers: 3, Speed: 1000})
 	if err != nil {
 		log.Fatal(err)
 	}
 	defer l.Close()
+
 	s, err := site.Load(l.SiteFile())
 	if err != nil {
 		log.Fatal(err)
@@ -62,20 +65,22 @@ func Example_drain() {
 	defer s.Close()
 
 	host := s.NCN.Host("ncn-w001")
-	careful := ncn.Spec{Drain: &ncn.DrainArgs{Timeout: lifecycle.Duration(10 * time.Minute)}}
-	p, err := ncn.PredictDrain(ctx, host, careful)
+	spec := ncn.Spec{Drain: &ncn.DrainArgs{Timeout: lifecycle.Duration(10 * time.Minute)}}
+	prediction, err := ncn.PredictDrain(ctx, host, spec)
 	if err != nil {
 		log.Fatal(err)
 	}
-	fmt.Println("refused:", len(p.RefusedPods()), "blocked:", len(p.BlockedPods()))
+	fmt.Println("refused:", len(prediction.RefusedPods()), "blocked:", len(prediction.BlockedPods()))
+
 	s.NCN.Observer = func(e lifecycle.Event) {
 		if e.Type == lifecycle.EventWait {
 			log.Println(e.Detail) // "pods to leave ncn-w001: 1 of 3 pods evicted, …"
 		}
 	}
-	log.SetOutput(io.Discard) // for this example: when pods go differs from run to run
+	log.SetOutput(io.Discard) // the progress messages differ from run to run
 	defer log.SetOutput(os.Stderr)
-	fmt.Println("drain:", ncn.Drain(ctx, host, careful))
+
+	fmt.Println("drain:", ncn.Drain(ctx, host, spec))
 	fmt.Println("uncordon:", ncn.Uncordon(ctx, host))
 	// Output:
 	// refused: 0 blocked: 0
@@ -83,13 +88,14 @@ func Example_drain() {
 	// uncordon: <nil>
 }
 
-// ReadEvents tells what a program did.
+// The event log shows what happened in the lab. Here, the only event is the machine's first boot.
 func ExampleReadEvents() {
 	dir, err := os.MkdirTemp("", "lab")
 	if err != nil {
 		log.Fatal(err)
 	}
 	defer os.RemoveAll(dir)
+
 	l, err := lab.Start(context.Background(), lab.Config{Dir: dir, Workers: 1})
 	if err != nil {
 		log.Fatal(err)
@@ -97,6 +103,7 @@ func ExampleReadEvents() {
 	if err := l.Close(); err != nil {
 		log.Fatal(err)
 	}
+
 	events, err := lab.ReadEvents(l.EventsFile())
 	if err != nil {
 		log.Fatal(err)

@@ -27,6 +27,7 @@ func postToControlURL(t *testing.T, l *lab.Lab, path, body string) (status int) 
 	url := strings.TrimSpace(string(base)) + path
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, url, strings.NewReader(body))
 	require.NoError(t, err)
+
 	resp, err := (&http.Transport{DisableKeepAlives: true}).RoundTrip(req)
 	require.NoError(t, err)
 	require.NoError(t, resp.Body.Close())
@@ -46,6 +47,7 @@ func TestKubeadmLabRebuildsAWorkerAndAMaster(t *testing.T) {
 				}
 				return nil
 			}, nil)
+
 			require.NoError(t, ncn.Rebuild(t.Context(), s.NCN.Host(name), role))
 
 			require.True(t, wasArmed.Load(), "the lab must see the orders in the journal")
@@ -55,9 +57,11 @@ func TestKubeadmLabRebuildsAWorkerAndAMaster(t *testing.T) {
 				require.Equal(t, n.Name == name, n.Generation == 2, n)
 				require.Equal(t, n.Name == name, n.Image == "debian/12", n)
 			}
+
 			restored, err := l.Cluster().Machine(name).ReadFile("/etc/site/name")
 			require.NoError(t, err)
 			require.Equal(t, name+"\n", string(restored))
+
 			events, err := lab.ReadEvents(l.EventsFile())
 			require.NoError(t, err)
 			require.True(t, slices.ContainsFunc(events, func(e lab.Event) bool {
@@ -71,18 +75,21 @@ func TestKubeadmLabRebuildsAWorkerAndAMaster(t *testing.T) {
 func TestKubeadmLabInjectsFaults(t *testing.T) {
 	level.SkipIfQuick(t, "waits for nodes in real time")
 
-	for name, fault := range map[string]struct {
+	tests := map[string]struct {
 		body       string
 		generation int
 		step       string
 	}{
-		"installer": {`{"node":"worker1","fault":"fails"}`, 1, "install"},
-		"fault":     {`{"op":"exec","name":"kubeadm.join","kind":"fail","error":"denied"}`, 2, "kubeadm-join"},
-	} {
+		"installer": {body: `{"node":"worker1","fault":"fails"}`, generation: 1, step: "install"},
+		"fault":     {body: `{"op":"exec","name":"kubeadm.join","kind":"fail","error":"denied"}`, generation: 2, step: "kubeadm-join"},
+	}
+	for name, fault := range tests {
 		t.Run(name, func(t *testing.T) {
 			l, s := startLab(t, lab.Config{Kubeadm: true, Masters: 1, Workers: 2, Speed: 1000})
 			require.Equal(t, http.StatusNoContent, postToControlURL(t, l, "/lab/"+name, fault.body))
+
 			err := ncn.Rebuild(t.Context(), s.NCN.Host("worker1"), ncn.Worker)
+
 			require.ErrorContains(t, err, " "+fault.step+": ")
 			require.Equal(t, fault.generation, l.Cluster().Machine("worker1").Generation())
 			require.Empty(t, l.Violations())
@@ -99,34 +106,52 @@ func TestKubeadmLabReportsARebuildWithAnotherJournal(t *testing.T) {
 	s, err := site.Load(l.SiteFile())
 	require.NoError(t, err)
 	defer s.Close()
+
 	require.NoError(t, ncn.Rebuild(t.Context(), s.NCN.Host("worker1"), ncn.Worker))
+
+	// I7: the node was armed, and no run in the lab's journal was responsible for it.
 	require.True(t, slices.ContainsFunc(l.Violations(), func(v fakes.Violation) bool { return v.Invariant == "I7" }))
 }
 
 func TestKubeadmLabRefusesOptionsOfCSM(t *testing.T) {
-	for option, cfg := range map[string]lab.Config{
-		"storage": {Masters: 1, Storage: 1}, "release": {Release: fakes.CSM16}, "secured": {Secured: true},
-		"sls": {SLS: "dump"}, "bss": {BSS: "dump"}, "nodes": {Nodes: []lifecycle.Node{{Name: "n1"}}},
-		"samples": {Samples: true}, "master": {Workers: 1},
-	} {
-		cfg.Kubeadm, cfg.Dir = true, t.TempDir()
-		_, err := lab.Start(t.Context(), cfg)
-		require.ErrorIs(t, err, lifecycle.Invalid, option)
-		require.ErrorContains(t, err, option)
+	tests := map[string]lab.Config{
+		"storage": {Masters: 1, Storage: 1},
+		"release": {Release: fakes.CSM16},
+		"secured": {Secured: true},
+		"sls":     {SLS: "dump"},
+		"bss":     {BSS: "dump"},
+		"nodes":   {Nodes: []lifecycle.Node{{Name: "n1"}}},
+		"samples": {Samples: true},
+		"master":  {Workers: 1},
+	}
+	for option, cfg := range tests {
+		t.Run(option, func(t *testing.T) {
+			cfg.Kubeadm = true
+			cfg.Dir = t.TempDir()
+
+			_, err := lab.Start(t.Context(), cfg)
+
+			require.ErrorIs(t, err, lifecycle.Invalid, option)
+			require.ErrorContains(t, err, option)
+		})
 	}
 }
 
 func TestControlEndpointRefusesFaultsOfTheOtherKindOfLab(t *testing.T) {
 	l, _ := startLab(t, lab.Config{Kubeadm: true})
-	for path, body := range map[string]string{
+	tests := map[string]string{
 		"/lab/fault":     `{"op":"bss.patch","kind":"fail"}`,
 		"/lab/lock":      `{"node":"worker1"}`,
 		"/lab/break":     `{"image":"boot-images/1"}`,
 		"/lab/installer": `{"node":"worker1","fault":"burns"}`,
 		"/lab/crash":     `{"nodes":["worker1","ncn-w001"]}`,
-	} {
-		require.Equal(t, http.StatusBadRequest, postToControlURL(t, l, path, body), path)
 	}
+	for path, body := range tests {
+		t.Run(path, func(t *testing.T) {
+			require.Equal(t, http.StatusBadRequest, postToControlURL(t, l, path, body), path)
+		})
+	}
+
 	require.True(t, l.Cluster().Machine("worker1").IsUp())
 	require.Equal(t, http.StatusNotFound, postToControlURL(t, l, "/apis/bss/boot/v1/bootparameters", "{}"))
 
@@ -145,7 +170,9 @@ func TestSecondStartOfAKubeadmLabKeepsEditedTemplates(t *testing.T) {
 	template := filepath.Join(cfg.Dir, "boot", "kickstarts", "debian.fai.tmpl")
 	require.FileExists(t, template)
 	require.NoError(t, os.WriteFile(template, []byte("edited"), 0o600))
+
 	startLab(t, cfg)
+
 	text, err := os.ReadFile(template)
 	require.NoError(t, err)
 	require.Equal(t, "edited", string(text))

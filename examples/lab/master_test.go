@@ -8,7 +8,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle/examples/lab"
-	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -17,15 +16,12 @@ import (
 func TestRebuildMasterOverTheWire(t *testing.T) {
 	level.SkipIfQuick(t, "waits for nodes in real time")
 
-	l, err := lab.Start(t.Context(), lab.Config{Dir: t.TempDir(), Masters: 3, Workers: 1})
-	require.NoError(t, err)
-	defer func() { require.NoError(t, l.Close()) }()
-	s, err := site.Load(l.SiteFile())
-	require.NoError(t, err)
-	defer s.Close()
+	l, s := startLab(t, lab.Config{Masters: 3, Workers: 1})
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
+
 	require.NoError(t, ncn.Rebuild(ctx, s.NCN.Host("ncn-m001"), ncn.Master))
+
 	require.Equal(t, 2, l.Cluster().Machine("ncn-m001").Generation())
 	require.Empty(t, l.Violations())
 	members, err := s.NCN.Etcd.Members(ctx)

@@ -1,6 +1,7 @@
 package lab_test
 
 import (
+	"cmp"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -10,12 +11,17 @@ import (
 )
 
 func TestLabReportsTheKubernetesOfItsRelease(t *testing.T) {
-	for release, want := range map[fakes.Release]string{
+	tests := map[fakes.Release]string{
 		"": "v1.24.17", fakes.CSM12: "v1.20.13", fakes.CSM14: "v1.21.12", fakes.CSM17: "v1.32.5",
-	} {
-		_, s := startLab(t, lab.Config{Release: release, Masters: 1})
-		node, err := s.NCN.Kube.Node(t.Context(), "ncn-m001")
-		require.NoError(t, err)
-		require.Equal(t, want, node.KubeletVersion)
+	}
+	for release, want := range tests {
+		t.Run(cmp.Or(string(release), "default"), func(t *testing.T) {
+			_, s := startLab(t, lab.Config{Release: release, Masters: 1})
+
+			node, err := s.NCN.Kube.Node(t.Context(), "ncn-m001")
+
+			require.NoError(t, err)
+			require.Equal(t, want, node.KubeletVersion)
+		})
 	}
 }

@@ -31,12 +31,13 @@ func TestStandaloneLabNeedsOnlySSH(t *testing.T) {
 }
 
 func TestStandaloneLabRefusesTheOptionsOfClusters(t *testing.T) {
-	for name, cfg := range map[string]lab.Config{
+	tests := map[string]lab.Config{
 		"kubeadm":  {Standalone: 1, Kubeadm: true},
 		"workers":  {Standalone: 1, Workers: 1},
 		"secured":  {Standalone: 1, Secured: true},
 		"negative": {Standalone: -1},
-	} {
+	}
+	for name, cfg := range tests {
 		t.Run(name, func(t *testing.T) {
 			cfg.Dir = t.TempDir()
 
