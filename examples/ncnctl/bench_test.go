@@ -21,7 +21,8 @@ func BenchmarkAgedJournal(b *testing.B) {
 			require.NoError(b, err)
 			defer l.Close()
 			require.NoError(b, scaletest.PointSiteAtOldJournal(b.Context(), l.SiteFile(), endedRuns))
-			args, noEnv := []string{"--site", l.SiteFile(), "nodes"}, func(string) string { return "" }
+			args := []string{"--site", l.SiteFile(), "nodes"}
+
 			for b.Loop() {
 				var stderr strings.Builder
 				code := run(b.Context(), args, strings.NewReader(""), io.Discard, &stderr, noEnv)

@@ -23,17 +23,18 @@ import (
 
 func parseArgs(t *testing.T, args ...string) *commands {
 	var grammar commands
-	k, err := newParser(&grammar)
+	cli, err := newParser(&grammar)
 	require.NoError(t, err)
-	_, err = k.Parse(args)
+	_, err = cli.Parse(args)
 	require.NoError(t, err, args)
 	return &grammar
 }
 
 func listCommands(t *testing.T) []*kong.Node {
-	k, err := newParser(&commands{})
+	cli, err := newParser(&commands{})
 	require.NoError(t, err)
-	return k.Model.Leaves(false)
+	const skipHidden = false
+	return cli.Model.Leaves(skipHidden)
 }
 
 func listSources(t *testing.T) []string {
@@ -43,7 +44,9 @@ func listSources(t *testing.T) []string {
 }
 
 func TestExamplesInTheHelpParse(t *testing.T) {
-	example, word := regexp.MustCompile(`(?m)^    ncnctl (.*)$`), regexp.MustCompile(`'[^']*'|\S+`)
+	example := regexp.MustCompile(`(?m)^    ncnctl (.*)$`)
+	word := regexp.MustCompile(`'[^']*'|\S+`)
+
 	found := 0
 	for _, command := range listCommands(t) {
 		for _, match := range example.FindAllStringSubmatch(command.Detail, -1) {
@@ -55,6 +58,7 @@ func TestExamplesInTheHelpParse(t *testing.T) {
 			found++
 		}
 	}
+
 	require.Greater(t, found, 20)
 }
 
@@ -82,44 +86,58 @@ func TestProgramKnowsNoStepID(t *testing.T) {
 		}
 	}
 	require.True(t, isStep["wipe"])
+
 	for _, name := range listSources(t) {
-		file, err := parser.ParseFile(token.NewFileSet(), name, nil, 0)
-		require.NoError(t, err)
-		ast.Inspect(file, func(n ast.Node) bool {
-			var compared []ast.Expr
-			switch n := n.(type) {
-			case *ast.BinaryExpr:
-				compared = []ast.Expr{n.X, n.Y}
-			case *ast.CaseClause:
-				compared = n.List
-			case *ast.IndexExpr:
-				compared = []ast.Expr{n.Index}
-			}
-			for _, e := range compared {
-				if literal, ok := e.(*ast.BasicLit); ok {
-					text, _ := strconv.Unquote(literal.Value)
-					require.False(t, isStep[text], "%s compares with the step ID %s", name, text)
-				}
-			}
-			return true
-		})
+		for _, literal := range listComparedLiterals(t, name) {
+			require.False(t, isStep[literal], "%s compares with the step ID %s", name, literal)
+		}
 	}
+}
+
+// listComparedLiterals returns the literals that a Go file uses as an operand, case or index.
+func listComparedLiterals(t *testing.T, name string) (literals []string) {
+	file, err := parser.ParseFile(token.NewFileSet(), name, nil, 0)
+	require.NoError(t, err)
+
+	var compared []ast.Expr
+	for node := range ast.Preorder(file) {
+		switch node := node.(type) {
+		case *ast.BinaryExpr:
+			compared = append(compared, node.X, node.Y)
+		case *ast.CaseClause:
+			compared = append(compared, node.List...)
+		case *ast.IndexExpr:
+			compared = append(compared, node.Index)
+		}
+	}
+
+	for _, expr := range compared {
+		if literal, ok := expr.(*ast.BasicLit); ok {
+			text, _ := strconv.Unquote(literal.Value)
+			literals = append(literals, text)
+		}
+	}
+	return literals
 }
 
 func TestHelpCommandPrintsTheHelpOfItsArguments(t *testing.T) {
 	for _, command := range []string{"", "reboot", "bootsrv serve"} {
-		var out strings.Builder
-		require.Equal(t, exitOK, run(t.Context(), strings.Fields("help "+command), nil, &out, &out, noEnv))
-		require.Equal(t, readHelp(t, command), out.String())
+		t.Run("help "+command, func(t *testing.T) {
+			var out strings.Builder
+			require.Equal(t, exitOK, run(t.Context(), strings.Fields("help "+command), nil, &out, &out, noEnv))
+			require.Equal(t, readHelp(t, command), out.String())
+		})
 	}
+
 	require.Equal(t, exitUsage, run(t.Context(), []string{"help", "nothing"}, nil, io.Discard, io.Discard, noEnv))
 }
 
 func TestCommandsThatUsersOfOtherToolsTry(t *testing.T) {
-	asOperator(t, fakes.CSM16, func(o operator) {
+	onCSMCluster(t, fakes.CSM16, func(o operator) {
 		id := o.detach("reboot ncn-w001 --confirm ncn-w001")
 		_, randomPart, _ := strings.Cut(id, "-")
-		for command, equivalent := range map[string]string{
+
+		equivalents := map[string]string{
 			"status":                     "nodes",
 			"status ncn-w001":            "show ncn-w001",
 			"show " + id[:12]:            "show " + id,
@@ -127,37 +145,41 @@ func TestCommandsThatUsersOfOtherToolsTry(t *testing.T) {
 			"nodes --role control-plane": "nodes --role master",
 
 			"step backup --all --role control-plane --dry-run": "step backup --all --role master --dry-run",
-		} {
+		}
+		for command, equivalent := range equivalents {
 			want, _ := o.expect(exitOK, equivalent)
 			got, _ := o.expect(exitOK, command)
 			require.NotEmpty(o.t, got, command)
 			require.Equal(o.t, want, got, command)
 		}
+
 		for _, command := range []string{"power status", "power status ncn-w002", "power status --role worker"} {
-			out, _ := o.expectNoChange(exitOK, command)
-			require.Regexp(o.t, `(?m)^ncn-w002 +on$`, out)
-			require.Equal(o.t, command == "power status", strings.Contains(out, "ncn-m001"))
+			stdout, _ := o.expectNoChange(exitOK, command)
+			require.Regexp(o.t, `(?m)^ncn-w002 +on$`, stdout)
+			require.Equal(o.t, command == "power status", strings.Contains(stdout, "ncn-m001"))
 		}
+
 		o.expect(exitUsage, "power off")
 		o.expect(exitUsage, "status --watch")
 
 		o.expect(exitOK, "resume "+randomPart)
-		out, _ := o.expect(exitOK, "jobs --open -o json")
-		require.NotContains(o.t, out, id)
+		stdout, _ := o.expect(exitOK, "jobs --open -o json")
+		require.NotContains(o.t, stdout, id)
 
-		_, said := o.expect(exitUsage, "cordon ncn-w001")
-		require.Contains(o.t, said, "ncnctl drain")
-		require.NotContains(o.t, said, "uncordon")
+		_, stderr := o.expect(exitUsage, "cordon ncn-w001")
+		require.Contains(o.t, stderr, "ncnctl drain")
+		require.NotContains(o.t, stderr, "uncordon")
 	})
 }
 
 // An unset shell variable must not select another site, or more nodes.
 func TestEmptyArgumentIsAUsageError(t *testing.T) {
-	asOperator(t, fakes.CSM16, func(o operator) {
-		for _, command := range []string{
+	onCSMCluster(t, fakes.CSM16, func(o operator) {
+		commands := []string{
 			"continue", "show", "status", "logs", "cancel --reason test", "move", "nodes --site", "jobs --node",
 			"step backup --all --role",
-		} {
+		}
+		for _, command := range commands {
 			code, _, _ := o.run(append(strings.Fields(command), "")...)
 			require.Equal(o.t, exitUsage, code, command)
 		}
@@ -165,17 +187,18 @@ func TestEmptyArgumentIsAUsageError(t *testing.T) {
 }
 
 func TestNodeNameSelectsTheFailedRebuildAfterABackup(t *testing.T) {
-	asOperator(t, fakes.CSM16, func(o operator) {
+	onCSMCluster(t, fakes.CSM16, func(o operator) {
 		id := o.detach("rebuild ncn-w001 --confirm ncn-w001")
 		o.failAt("ncn-w001", "power-on")
 		o.expect(exitFailed, "continue "+id)
-		o.OnCall(nil, nil)
+		o.clearFault()
 		o.run("step", "backup", "--all")
 
 		for _, command := range []string{"show", "logs"} {
-			out, _ := o.expect(exitOK, command+" ncn-w001 -o json")
-			require.Contains(o.t, out, `"id": "`+id+`"`)
+			stdout, _ := o.expect(exitOK, command+" ncn-w001 -o json")
+			require.Contains(o.t, stdout, `"id": "`+id+`"`)
 		}
+
 		o.expect(exitOK, "continue ncn-w001 --confirm ncn-w001")
 		o.expect(exitOK, "show --watch "+id)
 	})

@@ -11,14 +11,10 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 )
 
-// denyPods responds to each creation of a pod as RBAC does.
+// denyPods simulates a missing RBAC permission to create pods.
 func (o operator) denyPods() {
-	o.OnCall(func(call fakes.Call) error {
-		if call.Op != fakes.KubeCreatePod {
-			return nil
-		}
-		return lifecycle.Denied.Errorf(`pods is forbidden: User "ncnctl" cannot create resource "pods"`)
-	}, nil)
+	err := lifecycle.Denied.Errorf(`pods is forbidden: User "ncnctl" cannot create resource "pods"`)
+	o.failCalls(fakes.KubeCreatePod, err)
 }
 
 func TestDoctorPrintsTheGuidesCommandsThatEnableTheProbe(t *testing.T) {
@@ -27,13 +23,13 @@ func TestDoctorPrintsTheGuidesCommandsThatEnableTheProbe(t *testing.T) {
 	onPlainCluster(t, fakes.Layout{Kubeadm: true, NoBMC: true, Masters: 3, Workers: 3}, func(o operator) {
 		o.denyPods()
 
-		out, _ := o.expectNoChange(exitOK, "doctor")
+		stdout, _ := o.expectNoChange(exitOK, "doctor")
 
 		for _, start := range []string{"kubectl apply ", "kubectl -n lifecycle-probe "} {
 			_, rest, isInGuide := strings.Cut(string(guide), start)
-			require.True(t, isInGuide)
+			require.True(o.t, isInGuide)
 			args, _, _ := strings.Cut(rest, "\n")
-			require.Contains(t, out, start+args)
+			require.Contains(o.t, stdout, start+args)
 		}
 	})
 }
@@ -44,10 +40,10 @@ func TestMaintainWarnsIfItCannotProbe(t *testing.T) {
 		o.denyPods()
 
 		preview, _ := o.expectNoChange(exitOK, "maintain worker1 --action p --dry-run")
-		out, said := o.expect(exitOK, "maintain worker1 --action p --confirm worker1")
+		stdout, stderr := o.expect(exitOK, "maintain worker1 --action p --confirm worker1")
 
-		require.NotContains(t, permitted, "WARNING")
-		require.Contains(t, preview, "WARNING")
-		require.Regexp(t, `check-new-pods.*did not check`, out+said)
+		require.NotContains(o.t, permitted, "WARNING")
+		require.Contains(o.t, preview, "WARNING")
+		require.Regexp(o.t, `check-new-pods.*did not check`, stdout+stderr)
 	})
 }

@@ -20,7 +20,7 @@ func countScreenRows(output string) (rows int) {
 }
 
 func TestRebuildOfOneNodeFitsOnAScreen(t *testing.T) {
-	asOperator(t, fakes.CSM16, func(o operator) {
+	onCSMCluster(t, fakes.CSM16, func(o operator) {
 		for _, node := range []string{"ncn-w001", "ncn-m002", "ncn-s001"} {
 			plan, _ := o.expectNoChange(exitOK, "rebuild --dry-run "+node)
 			require.Contains(o.t, plan, "wwn-")
@@ -35,27 +35,28 @@ func TestRebuildOfOneNodeFitsOnAScreen(t *testing.T) {
 }
 
 func TestDryRunNamesACauseOnce(t *testing.T) {
-	onKubeadmSite(t, true, func(o operator) {
+	onKubeadmCluster(t, withBMCs, func(o operator) {
 		for _, nodes := range []string{"worker1", "worker1 worker2 worker3"} {
-			out, said := o.expectNoChange(exitRefused, "rebuild --image debian/31 --dry-run "+nodes)
-			require.Equal(o.t, 1, strings.Count(out+said, "missing"), out+said)
-			require.Contains(o.t, out, strings.ReplaceAll(nodes, " ", ", "))
+			stdout, stderr := o.expectNoChange(exitRefused, "rebuild --image debian/31 --dry-run "+nodes)
+			require.Equal(o.t, 1, strings.Count(stdout+stderr, "missing"), stdout+stderr)
+			require.Contains(o.t, stdout, strings.ReplaceAll(nodes, " ", ", "))
 		}
 	})
 }
 
 func TestDryRunsNameABlockingBudgetOncePerNode(t *testing.T) {
-	for _, command := range []string{
+	commands := []string{
 		"reboot worker1", "reboot worker1 master3", "drain worker1", "drain worker1 master3 --max-unavailable 2",
-	} {
+	}
+	for _, command := range commands {
 		t.Run(command, func(t *testing.T) {
 			atTerminal(t, func(o operator) {
 				o.blockDNSEvictions()
 
-				code, out, said := o.run(strings.Fields(command + " --dry-run")...)
+				code, stdout, stderr := o.run(strings.Fields(command + " --dry-run")...)
 
 				require.NotEqual(o.t, exitOK, code)
-				require.Equal(o.t, 1, strings.Count(out+said, "kube-system/dns"), out+said)
+				require.Equal(o.t, 1, strings.Count(stdout+stderr, "kube-system/dns"), stdout+stderr)
 			})
 		})
 	}
@@ -65,15 +66,15 @@ func TestDryRunNamesTheLimitThatWouldLetANodeStart(t *testing.T) {
 	atTerminal(t, func(o operator) {
 		o.Kubernetes().Cordon("worker3", "ops")
 
-		out, said := o.expectNoChange(exitRefused, "reboot worker1 worker2 --dry-run")
+		stdout, stderr := o.expectNoChange(exitRefused, "reboot worker1 worker2 --dry-run")
 
-		require.Equal(o.t, 1, strings.Count(out+said, "--max-unavailable 2"), out+said)
+		require.Equal(o.t, 1, strings.Count(stdout+stderr, "--max-unavailable 2"), stdout+stderr)
 		o.expectNoChange(exitOK, "reboot worker1 worker2 --dry-run --max-unavailable 2")
 	})
 }
 
 func TestDryRunsNamePodsThatAreStuckTerminating(t *testing.T) {
-	onKubeadmSite(t, true, func(o operator) {
+	onKubeadmCluster(t, withBMCs, func(o operator) {
 		deleted := time.Now().Add(-time.Hour)
 		o.Kubernetes().AddPod(kube.Pod{Meta: kube.Meta{Name: "hung", Deleting: deleted}, Node: "worker1"})
 		o.Kubernetes().AddPod(kube.Pod{
@@ -82,9 +83,9 @@ func TestDryRunsNamePodsThatAreStuckTerminating(t *testing.T) {
 		})
 
 		for _, command := range []string{"drain", "reboot"} {
-			out, _ := o.expectNoChange(exitOK, command+" worker1 --dry-run")
-			require.Contains(o.t, out, "default/hung", command)
-			require.Contains(o.t, out, "default/leftover", command)
+			stdout, _ := o.expectNoChange(exitOK, command+" worker1 --dry-run")
+			require.Contains(o.t, stdout, "default/hung", command)
+			require.Contains(o.t, stdout, "default/leftover", command)
 		}
 	})
 }

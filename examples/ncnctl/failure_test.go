@@ -14,19 +14,19 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// failureScene is a command that fails. The wanted texts are regular expressions.
-type failureScene struct {
+// failureCase is a command that fails, and the report that it must print.
+type failureCase struct {
 	name    string
-	arrange func(operator) (correct func()) // correct ends the cause, and may be nil
+	arrange func(operator) (fix func()) // fix removes the cause, and may be nil
 	command string
 
-	cause, state, next, or string
+	cause, state, next, alternative string // regular expressions
 }
 
 func failStep(step string) func(operator) func() {
 	return func(o operator) func() {
 		o.failAt("ncn-w001", step)
-		return func() { o.OnCall(nil, nil) }
+		return o.clearFault
 	}
 }
 
@@ -39,7 +39,7 @@ func failCheck(before ncn.CheckStage) func(operator) func() {
 
 func forceOff(node string, since time.Duration) func(operator) func() {
 	return func(o operator) func() {
-		o.requireCode(exitOK, "power off "+node+" --force test")
+		o.expectConfirmed(exitOK, "power off "+node+" --force test")
 		time.Sleep(since)
 		return nil
 	}
@@ -50,173 +50,224 @@ func failFirmware(o operator) func() {
 	return nil
 }
 
-func listFailureScenes() []failureScene {
-	const one, two = " ncn-w001 --confirm lab:1", " ncn-w001 ncn-w002 --confirm lab:2"
-	const healthy, cordoned = `ncn-w001 (is|was not rebooted and is back) in service\.$`, `: reachable, cordoned\.$`
-	const forcedOn = "power on ncn-s002 --force "
-	return []failureScene{
+func listFailureCases() []failureCase {
+	const (
+		oneNode  = " ncn-w001 --confirm lab:1"
+		twoNodes = " ncn-w001 ncn-w002 --confirm lab:2"
+
+		healthy  = `ncn-w001 (is|was not rebooted and is back) in service\.$`
+		cordoned = `: reachable, cordoned\.$`
+		forcedOn = "power on ncn-s002 --force "
+		none     = "^$"
+	)
+	return []failureCase{
 		{
-			"boot", func(o operator) func() {
+			name: "boot",
+			arrange: func(o operator) func() {
 				spec := ncn.Spec{Role: ncn.Worker, BootTimeout: lifecycle.Duration(100 * time.Second)}
 				require.Error(o.t, ncn.Rebuild(o.t.Context(), o.site.Host("ncn-w001"), spec))
 				return nil // the node comes up late
-			}, "show ncn-w001 --watch", "boot: timed out", "unreachable.* cordoned", "continue ", "--unreachable",
+			},
+			command: "show ncn-w001 --watch",
+			cause:   "boot: timed out", state: "unreachable.* cordoned",
+			next: "continue ", alternative: "--unreachable",
 		},
 		{
-			"restore",
-			failStep("restore"),
-			"rebuild" + one,
-			"restore: ",
-			"reachable, system awaiting-restore",
-			"continue ",
-			"step restore .*\nstep post-rebuild-kube",
-		},
-		{"check", failCheck(ncn.Return), "reboot" + two, "logged in", cordoned, "continue ", "uncordon"},
-		{"refusing check", failCheck(ncn.Planning), "reboot" + one, "logged in", healthy, "reboot ", "^$"},
-		{"deferred", failCheck(ncn.Disruption), "reboot" + two, "logged in[^;]*$", healthy, "continue ", "^$"},
-		{"action", failFirmware, "show ncn-w001 --watch", "bad checksum", cordoned, "continue ", "^$"},
-		{
-			"another job's node", failFirmware, "reboot ncn-w002 --confirm lab:1",
-			"limit of unavailable", `ncn-w002 .*in service\.$`, "continue .*\ncontinue ", "^$",
+			name: "restore", arrange: failStep("restore"), command: "rebuild" + oneNode,
+			cause: "restore: ", state: "reachable, system awaiting-restore",
+			next: "continue ", alternative: "step restore .*\nstep post-rebuild-kube",
 		},
 		{
-			"drain", func(o operator) func() {
+			name: "check", arrange: failCheck(ncn.Return), command: "reboot" + twoNodes,
+			cause: "logged in", state: cordoned, next: "continue ", alternative: "uncordon",
+		},
+		{
+			name: "refusing check", arrange: failCheck(ncn.Planning), command: "reboot" + oneNode,
+			cause: "logged in", state: healthy, next: "reboot ", alternative: none,
+		},
+		{
+			name: "deferred", arrange: failCheck(ncn.Disruption), command: "reboot" + twoNodes,
+			cause: "logged in[^;]*$", state: healthy, next: "continue ", alternative: none,
+		},
+		{
+			name: "action", arrange: failFirmware, command: "show ncn-w001 --watch",
+			cause: "bad checksum", state: cordoned, next: "continue ", alternative: none,
+		},
+		{
+			name: "another job's node", arrange: failFirmware, command: "reboot ncn-w002 --confirm lab:1",
+			cause: "limit of unavailable", state: `ncn-w002 .*in service\.$`,
+			next: "continue .*\ncontinue ", alternative: none,
+		},
+		{
+			name: "drain",
+			arrange: func(o operator) func() {
 				o.blockEvictionsOfBSS()
 				return func() { o.Kubernetes().RemoveBudget("services", "never") }
-			}, "reboot" + one, "PodDisruptionBudget services/never", healthy, "continue ", "^$",
+			},
+			command: "reboot" + oneNode,
+			cause:   "PodDisruptionBudget services/never", state: healthy, next: "continue ", alternative: none,
 		},
 		{
-			"dead worker", forceOff("ncn-w001", time.Hour), "rebuild" + one,
-			"is unreachable", `off, not ready\.$`, "power on ncn-w001(\n|$)", "--unreachable",
+			name: "dead worker", arrange: forceOff("ncn-w001", time.Hour), command: "rebuild" + oneNode,
+			cause: "is unreachable", state: `off, not ready\.$`,
+			next: "power on ncn-w001(\n|$)", alternative: "--unreachable",
 		},
 		{
-			"dead storage",
-			forceOff("ncn-s002", time.Hour),
-			"rebuild ncn-s002",
-			"is unreachable",
-			"off",
-			forcedOn,
-			"osds=",
+			name: "dead storage", arrange: forceOff("ncn-s002", time.Hour), command: "rebuild ncn-s002",
+			cause: "is unreachable", state: "off", next: forcedOn, alternative: "osds=",
 		},
-		{"storage just off", forceOff("ncn-s002", 0), "rebuild ncn-s002", "is unreachable", "off", forcedOn, "osds="},
-		{"refused power-on", forceOff("ncn-s002", time.Hour), "power on ncn-s002", "OSDs", "off", forcedOn, "^$"},
 		{
-			"storage under maintenance", func(o operator) func() {
-				o.requireCode(exitOK, "power off ncn-s002")
+			name: "storage just off", arrange: forceOff("ncn-s002", 0), command: "rebuild ncn-s002",
+			cause: "is unreachable", state: "off", next: forcedOn, alternative: "osds=",
+		},
+		{
+			name: "refused power-on", arrange: forceOff("ncn-s002", time.Hour), command: "power on ncn-s002",
+			cause: "OSDs", state: "off", next: forcedOn, alternative: none,
+		},
+		{
+			name: "storage under maintenance",
+			arrange: func(o operator) func() {
+				o.expectConfirmed(exitOK, "power off ncn-s002")
 				return nil
-			}, "reboot ncn-s001 --confirm lab:1", "ncn-s002", "ncn-s001: reachable", forcedOn, "^$",
+			},
+			command: "reboot ncn-s001 --confirm lab:1",
+			cause:   "ncn-s002", state: "ncn-s001: reachable", next: forcedOn, alternative: none,
 		},
 		{
-			"choice of files", func(o operator) func() {
+			name: "choice of files",
+			arrange: func(o operator) func() {
 				o.writeKeptFile("ncn-w001", "older")
 				o.failJobAt("ncn-w001", "restore", "rebuild ncn-w001")
 				o.writeKeptFile("ncn-w001", "mine")
 				return nil
-			}, "continue" + one, "choose the files", "awaiting-restore", "continue .*=ncn-backups/", "=current",
+			},
+			command: "continue" + oneNode,
+			cause:   "choose the files", state: "awaiting-restore",
+			next: "continue .*=ncn-backups/", alternative: "=current",
 		},
 		{
-			"canceled", func(o operator) func() {
-				o.expect(exitOK, "cancel "+o.detach("reboot"+one)+" --reason mistake")
+			name: "canceled",
+			arrange: func(o operator) func() {
+				o.expect(exitOK, "cancel "+o.detach("reboot"+oneNode)+" --reason mistake")
 				return nil
-			}, "show ncn-w001 --watch", "canceled by", "^$", "show ", "continue .*resume the canceled job",
+			},
+			command: "show ncn-w001 --watch",
+			cause:   "canceled by", state: none, next: "show ", alternative: "continue .*resume the canceled job",
 		},
 	}
 }
 
-// follow types the commands, and gives each node the time to boot.
-func (o operator) follow(commands []string) {
+// followAdvice runs the suggested commands an hour apart, so that nodes can boot. All must succeed,
+// and none may override a safety check.
+func (o operator) followAdvice(commands []string) {
 	require.NotEmpty(o.t, commands)
 	for _, command := range commands {
 		require.NotRegexp(o.t, `--unreachable|--accept|--confirm|=none|unlock .*--force`, command)
 		time.Sleep(time.Hour)
-		o.requireCode(exitOK, command)
+		o.expectConfirmed(exitOK, command)
 	}
 	require.Empty(o.t, o.Check())
 }
 
 func TestFailureHasOneCauseAStateAndANextCommandThatWorks(t *testing.T) {
-	for _, c := range listFailureScenes() {
-		t.Run(c.name, func(t *testing.T) {
-			asOperator(t, fakes.CSM12, func(o operator) {
-				correct := c.arrange(o)
-				_, _, said := o.run(strings.Fields(c.command + " --quiet")...)
-				failure := parseFailure(o.t, said)
+	for _, tt := range listFailureCases() {
+		t.Run(tt.name, func(t *testing.T) {
+			onCSMCluster(t, fakes.CSM12, func(o operator) {
+				fix := tt.arrange(o)
+
+				_, _, stderr := o.run(strings.Fields(tt.command + " --quiet")...)
+
+				failure := parseFailure(o.t, stderr)
 				require.NotContains(o.t, firstLine(failure.cause), "Also")
-				require.Regexp(o.t, c.cause, failure.cause)
-				require.Regexp(o.t, c.state, failure.outcome)
-				require.Regexp(o.t, "^"+c.next, failure.nextText())
-				require.Regexp(o.t, c.or, failure.alternativeText())
-				if correct != nil {
-					correct()
+				require.Regexp(o.t, tt.cause, failure.cause)
+				require.Regexp(o.t, tt.state, failure.outcome)
+				require.Regexp(o.t, "^"+tt.next, failure.nextText())
+				require.Regexp(o.t, tt.alternative, failure.alternativeText())
+
+				if fix != nil {
+					fix()
 				}
-				o.follow(failure.next)
+				o.followAdvice(failure.next)
 			})
 		})
 	}
 }
 
 func TestFailedComputeNodeHasTheSameLayout(t *testing.T) {
-	asOperator(t, fakes.CSM16, func(o operator) {
-		o.Cluster = fakes.NewCluster(o.t, fakes.Layout{Masters: 1, Workers: 1, Compute: 2})
-		o.site = o.Site()
-		compute, node := o.Compute(), o.Compute().Nodes()[1]
+	onCluster(t, fakes.Layout{Masters: 1, Workers: 1, Compute: 2}, func(o operator) {
+		compute := o.Compute()
+		node := compute.Nodes()[1]
 		compute.CreateGroup("old", compute.Nodes()...)
 		compute.CreateGroup("busy")
 		compute.CreateGroup("bad")
 		compute.CreateBOSTemplate("cos", "old", "busy")
 		compute.SetBootFault(node, memcompute.NeverBoots)
-		_, said := o.expect(exitPartial, "crus --starting-label old --upgrading-label busy --failed-label bad "+
+
+		_, stderr := o.expect(exitPartial, "crus --starting-label old --upgrading-label busy --failed-label bad "+
 			"--image cos --max-booting 1 --confirm lab:2 --quiet")
-		failure := parseFailure(o.t, said)
+
+		failure := parseFailure(o.t, stderr)
 		require.Contains(o.t, failure.outcome, "The reboot of "+node+" has started")
+
 		compute.SetBootFault(node, "")
-		o.follow(failure.next)
+		o.followAdvice(failure.next)
 	})
 }
 
 func TestShowAndNodesNameTheStateOfANodeThatIsOff(t *testing.T) {
-	asOperator(t, fakes.CSM12, func(o operator) {
+	onCSMCluster(t, fakes.CSM12, func(o operator) {
 		forceOff("ncn-s002", time.Hour)(o)
-		out, _ := o.expect(exitOK, "nodes")
-		require.Regexp(o.t, `\nncn-s001 .* reachable\nncn-s002 .* off\b`, out)
-		out, _ = o.expect(exitOK, "show ncn-s002")
-		require.Contains(o.t, out, "\nStatus: off")
-		require.Regexp(o.t, "^power on ncn-s002 ", parseAdvice(out).nextText())
-		o.follow(parseAdvice(out).commands())
+
+		stdout, _ := o.expect(exitOK, "nodes")
+		require.Regexp(o.t, `\nncn-s001 .* reachable\nncn-s002 .* off\b`, stdout)
+
+		stdout, _ = o.expect(exitOK, "show ncn-s002")
+		require.Contains(o.t, stdout, "\nStatus: off")
+		require.Regexp(o.t, "^power on ncn-s002 ", parseAdvice(stdout).nextText())
+		o.followAdvice(parseAdvice(stdout).commands())
 	})
 }
 
 func TestPowerOnIsNotAdvisedWhereItWouldNotHelp(t *testing.T) {
 	for _, node := range []string{"ncn-w001", "ncn-s002"} {
-		asOperator(t, fakes.CSM12, func(o operator) {
-			o.kill(node)
-			o.BreakBootImage("ncn-images/k8s/0.1.109")
-			o.BreakBootImage("ncn-images/ceph/0.1.109")
-			require.NoError(o.t, power.TurnOn(o.t.Context(), o.Power(), power.BMC{Host: o.Machine(node).BMC()}))
-			_, said := o.expect(exitRefused, "rebuild "+node)
-			require.NotContains(o.t, said, "ncnctl power on")
-			require.Contains(o.t, said, "its power is on")
-			require.Equal(o.t, node == "ncn-w001", strings.Contains(said, "power cycle"))
-			require.NotContains(o.t, parseFailure(o.t, said).nextText(), "--unreachable")
+		t.Run(node, func(t *testing.T) {
+			onCSMCluster(t, fakes.CSM12, func(o operator) {
+				o.turnOff(node)
+				o.BreakBootImage("ncn-images/k8s/0.1.109")
+				o.BreakBootImage("ncn-images/ceph/0.1.109")
+				require.NoError(o.t, power.TurnOn(o.t.Context(), o.Power(), power.BMC{Host: o.Machine(node).BMC()}))
+
+				_, stderr := o.expect(exitRefused, "rebuild "+node)
+
+				require.NotContains(o.t, stderr, "ncnctl power on")
+				require.Contains(o.t, stderr, "its power is on")
+				require.Equal(o.t, node == "ncn-w001", strings.Contains(stderr, "power cycle"))
+				require.NotContains(o.t, parseFailure(o.t, stderr).nextText(), "--unreachable")
+			})
 		})
 	}
 }
 
 func TestContinueWarnsOnlyOfNodesThatItMayErase(t *testing.T) {
-	for _, c := range []struct{ step, nodes, flags, want string }{
-		{"backup", "ncn-w001", "", "may be erased: ncn-w001\n"},
-		{"restore", "ncn-w001", "", "erases no node"},
-		{"boot", "ncn-w001", "", "erases no node"}, // the node comes up late
-		{"restore", "ncn-w001 ncn-w002", "", "may be erased: ncn-w002\n"},
-		{"restore", "ncn-w001", " --unreachable ncn-w001", "may be erased: ncn-w001\n"},
-	} {
-		asOperator(t, fakes.CSM12, func(o operator) {
-			o.failJobAt("ncn-w001", c.step, "rebuild "+c.nodes)
-			time.Sleep(time.Hour)
-			_, said := o.expectNoChange(exitRefused, "continue ncn-w001"+c.flags)
-			require.Contains(o.t, said, c.want)
-			o.requireCode(exitOK, "continue ncn-w001")
-			require.Equal(o.t, 2, o.Machine("ncn-w001").Generation())
+	tests := []struct{ step, nodes, flags, want string }{
+		{step: "backup", nodes: "ncn-w001", want: "may be erased: ncn-w001\n"},
+		{step: "restore", nodes: "ncn-w001", want: "erases no node"},
+		{step: "boot", nodes: "ncn-w001", want: "erases no node"}, // the node comes up late
+		{step: "restore", nodes: "ncn-w001 ncn-w002", want: "may be erased: ncn-w002\n"},
+		{step: "restore", nodes: "ncn-w001", flags: " --unreachable ncn-w001", want: "may be erased: ncn-w001\n"},
+	}
+	for _, tt := range tests {
+		t.Run(tt.step+" "+tt.nodes+tt.flags, func(t *testing.T) {
+			onCSMCluster(t, fakes.CSM12, func(o operator) {
+				o.failJobAt("ncn-w001", tt.step, "rebuild "+tt.nodes)
+				time.Sleep(time.Hour)
+
+				_, stderr := o.expectNoChange(exitRefused, "continue ncn-w001"+tt.flags)
+				require.Contains(o.t, stderr, tt.want)
+
+				o.expectConfirmed(exitOK, "continue ncn-w001")
+				require.Equal(o.t, 2, o.Machine("ncn-w001").Generation())
+			})
 		})
 	}
 }
@@ -235,9 +286,9 @@ func TestStuckDrainDoesNotHideAFailedUncordon(t *testing.T) {
 					}, nil)
 				})
 
-				_, _, said := o.run(command, node, "--confirm", node)
+				_, _, stderr := o.run(command, node, "--confirm", node)
 
-				_, report, _ := strings.Cut(said, "Error:")
+				_, report, _ := strings.Cut(stderr, "Error:")
 				require.Contains(o.t, report, "kube-system/dns")
 				require.Contains(o.t, report, "the role was revoked")
 			})

@@ -70,11 +70,13 @@ func (w workstation) startAgent(keys ...any) {
 	for _, key := range keys {
 		require.NoError(w.t, keyring.Add(agent.AddedKey{PrivateKey: key}))
 	}
+
 	w.t.Chdir(w.t.TempDir()) // an absolute path may be too long for a socket
 	w.t.Setenv("SSH_AUTH_SOCK", "agent")
 	listener, err := net.Listen("unix", "agent")
 	require.NoError(w.t, err)
 	w.t.Cleanup(func() { listener.Close() })
+
 	go func() {
 		for conn, err := listener.Accept(); err == nil; conn, err = listener.Accept() {
 			go func() { _ = agent.ServeAgent(keyring, conn); conn.Close() }()
@@ -97,7 +99,7 @@ func (w workstation) readLogin() site.SSH {
 // Every user of the lab's nodes has root's privileges. `make kubelets` covers sudo.
 func TestInitRecordsTheLoginThatWorks(t *testing.T) {
 	me := osUser()
-	for name, c := range map[string]struct {
+	tests := map[string]struct {
 		setUp func(workstation)
 		want  site.SSH
 	}{
@@ -169,14 +171,15 @@ func TestInitRecordsTheLoginThatWorks(t *testing.T) {
 			}
 			w.write("known_hosts", lines)
 		}, site.SSH{User: me, Agent: true}},
-	} {
+	}
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			w := newWorkstation(t)
-			c.setUp(w)
+			tt.setUp(w)
 
 			w.run(exitOK, "init kubernetes")
 
-			require.Equal(t, c.want, w.readLogin())
+			require.Equal(t, tt.want, w.readLogin())
 			w.run(exitOK, "doctor")
 		})
 	}
@@ -188,10 +191,12 @@ func TestInitTestsTheLoginWhileANodeIsDown(t *testing.T) {
 	w.writeKey("id_rsa", w.key)
 	w.Cluster().Machine("master1").Crash()
 	t.Setenv("KUBECONFIG", "")
+
 	var config string
-	for _, m := range regexp.MustCompile(`\[(\w+)\]:\d+,\[(.*)\]:(\d+)`).
-		FindAllStringSubmatch(readLabFile(t, w.Lab, "known_hosts"), -1) {
-		config += "Host " + m[1] + "\n HostName " + m[2] + "\n Port " + m[3] + "\n"
+	knownHost := regexp.MustCompile(`\[(\w+)\]:\d+,\[(.*)\]:(\d+)`)
+	for _, match := range knownHost.FindAllStringSubmatch(readLabFile(t, w.Lab, "known_hosts"), -1) {
+		name, ip, port := match[1], match[2], match[3]
+		config += "Host " + name + "\n HostName " + ip + "\n Port " + port + "\n"
 	}
 	w.write("config", config)
 
@@ -213,7 +218,7 @@ func TestInitCanBeRepeatedAfterARefusedLogin(t *testing.T) {
 }
 
 func TestInitNamesTheRemedy(t *testing.T) {
-	for name, c := range map[string]struct {
+	tests := map[string]struct {
 		setUp          func(workstation)
 		code           int
 		want, unwanted string
@@ -238,15 +243,16 @@ func TestInitNamesTheRemedy(t *testing.T) {
 			w.write("known_hosts", "")
 			w.write("config", "UserKnownHostsFile ~/.ssh/cluster_hosts\n")
 		}, exitOK, "--known-hosts", "Config."},
-	} {
+	}
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			w := newWorkstation(t)
-			c.setUp(w)
+			tt.setUp(w)
 
-			output := w.run(c.code, "init kubernetes")
+			output := w.run(tt.code, "init kubernetes")
 
-			require.Regexp(t, c.want, output)
-			require.NotContains(t, output, c.unwanted)
+			require.Regexp(t, tt.want, output)
+			require.NotContains(t, output, tt.unwanted)
 		})
 	}
 }
@@ -312,7 +318,7 @@ func TestDoctorNamesANodeThatTheSiteFileOmits(t *testing.T) {
 	l := startLab(t, lab.Config{Kubeadm: true, Masters: 1, Workers: 3})
 	replaceInFile(t, l.SiteFile(), `  worker3: .*\n`, "")
 
-	_, out, _ := runOn(l, "doctor")
+	_, stdout, _ := runInLab(l, "doctor")
 
-	require.Contains(t, out, "worker3")
+	require.Contains(t, stdout, "worker3")
 }

@@ -10,11 +10,16 @@ import (
 
 func TestImageFlagTakesTheNamesThatAreShown(t *testing.T) {
 	for _, name := range []string{"ncn-images/k8s:0.1.110", "ncn-images/k8s/0.1.110"} {
-		var flag imageFlag
-		require.NoError(t, flag.UnmarshalText([]byte(name)))
-		require.Equal(t, &ncn.ImageRef{Path: "ncn-images/k8s", Version: "0.1.110"}, flag.value)
+		t.Run("accepts "+name, func(t *testing.T) {
+			var flag imageFlag
+			require.NoError(t, flag.UnmarshalText([]byte(name)))
+			require.Equal(t, &ncn.ImageRef{Path: "ncn-images/k8s", Version: "0.1.110"}, flag.value)
+		})
 	}
+
 	for _, name := range []string{"", "k8s", "/k8s", "ncn-images/k8s/", "ncn-images/k8s:", ":1"} {
-		require.Error(t, new(imageFlag).UnmarshalText([]byte(name)), name)
+		t.Run("rejects "+name, func(t *testing.T) {
+			require.Error(t, new(imageFlag).UnmarshalText([]byte(name)), name)
+		})
 	}
 }

@@ -23,7 +23,7 @@ func runInit(t *testing.T, args ...string) (file string, code int, output string
 func TestInitSSHListsTheHosts(t *testing.T) {
 	type nodes = map[string]site.Node
 	host := site.Node{Role: lifecycle.Standalone}
-	for hosts, want := range map[string]struct {
+	tests := map[string]struct {
 		nodes nodes
 		user  string
 	}{
@@ -34,7 +34,8 @@ func TestInitSSHListsTheHosts(t *testing.T) {
 		"web1:2222":                 {nodes: nodes{"web1": {Role: lifecycle.Standalone, Addr: "web1:2222"}}},
 		"root@web1":                 {nodes: nodes{"web1": host}, user: "root"},
 		"deploy@web[1-2]":           {nodes: nodes{"web1": host, "web2": host}, user: "deploy"},
-	} {
+	}
+	for hosts, want := range tests {
 		t.Run(hosts, func(t *testing.T) {
 			file, code, output := runInit(t, strings.Fields("ssh "+hosts)...)
 
@@ -52,7 +53,7 @@ func TestInitSSHListsTheHosts(t *testing.T) {
 }
 
 func TestInitRefusesBadHosts(t *testing.T) {
-	for name, args := range map[string][]string{
+	tests := map[string][]string{
 		"a second user":        {"ssh", "a@web1", "--ssh-user", "b"},
 		"a user for Slurm":     {"slurm", "--ssh-user", "b"},
 		"no hosts":             {"ssh"},
@@ -70,7 +71,8 @@ func TestInitRefusesBadHosts(t *testing.T) {
 		"a user for one host":  {"ssh", "a@web1", "web2"},
 		"hosts for Kubernetes": {"kubernetes", "web1"},
 		"hosts for CSM":        {"csm", "web1"},
-	} {
+	}
+	for name, args := range tests {
 		t.Run(name, func(t *testing.T) {
 			file, code, output := runInit(t, args...)
 

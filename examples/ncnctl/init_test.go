@@ -29,8 +29,10 @@ func initSecuredLab(t *testing.T, cfg lab.Config) *lab.Lab {
 	for _, name := range []string{"site.yaml", "credentials.json", "id_ed25519", "known_hosts", "kubeconfig"} {
 		require.NoError(t, os.Remove(filepath.Join(filepath.Dir(l.SiteFile()), name)))
 	}
+
 	nextSteps := requireExit(t, l, exitOK, "init", "csm", "--cluster", "eniac", "--known-hosts", rootKnownHostsOf(l))
 	require.Contains(t, nextSteps, "init-store")
+
 	text, err := os.ReadFile(l.SiteFile())
 	require.NoError(t, err)
 	text, err = l.RewriteSiteFile(text)
@@ -44,14 +46,6 @@ func rootKnownHostsOf(l *lab.Lab) string {
 	return filepath.Join(filepath.Dir(l.SiteFile()), "master", rootKnownHosts)
 }
 
-// requireExit runs a command line, and returns all of its output.
-func requireExit(t *testing.T, l *lab.Lab, want int, args ...string) string {
-	t.Helper()
-	code, out, said := runOn(l, args...)
-	require.Equal(t, want, code, "%v\n%s\n%s", args, out, said)
-	return out + said
-}
-
 func TestDayOneAtACSMSite(t *testing.T) {
 	level.SkipIfQuick(t, "waits for nodes in real time")
 
@@ -61,16 +55,19 @@ func TestDayOneAtACSMSite(t *testing.T) {
 				level.SkipUnlessFull(t, "upgrades a whole lab")
 			}
 			t.Parallel()
+
 			l := initSecuredLab(t, lab.Config{Release: release, Masters: 3, Workers: 3, Storage: 3})
 			requireExit(t, l, exitOK, "doctor", "--write")
+
 			kubernetes, storage := release.NextImages()
 			upgrade := []string{
 				"upgrade", "--all", "-q",
-				"--image", kubernetes.Path + ":" + kubernetes.Version, "--storage-image",
-				storage.Path + ":" + storage.Version,
+				"--image", kubernetes.Path + ":" + kubernetes.Version,
+				"--storage-image", storage.Path + ":" + storage.Version,
 			}
 			requireExit(t, l, exitOK, append(upgrade, "--dry-run")...)
 			requireExit(t, l, exitOK, append(upgrade, "--confirm", "eniac:9")...)
+
 			for _, n := range l.Nodes() {
 				want := kubernetes
 				if strings.HasPrefix(n.Name, "ncn-s") {
@@ -104,7 +101,7 @@ func listSSHCommands(t *testing.T, l *lab.Lab) map[string]bool {
 	return ran
 }
 
-// Without a means of access, doctor and a dry run name it, and no node changes.
+// If a credential or permission is missing, doctor and a dry run name it, and change nothing.
 func TestMissingAccessIsNamed(t *testing.T) {
 	removeSecret := func(namespace, name string) func(*testing.T, *lab.Lab) {
 		return func(_ *testing.T, l *lab.Lab) {
@@ -112,6 +109,7 @@ func TestMissingAccessIsNamed(t *testing.T) {
 			l.Cluster().Kubernetes().RemoveObjects(query)
 		}
 	}
+
 	cases := map[string]func(*testing.T, *lab.Lab){
 		"admin-client-auth":          removeSecret("default", "admin-client-auth"),
 		"config-data-s3-credentials": removeSecret("default", "config-data-s3-credentials"),
@@ -129,23 +127,24 @@ func TestMissingAccessIsNamed(t *testing.T) {
 			editSiteFile(t, l, "\nca: ", "\n#ca: ")
 		},
 	}
-	for named, remove := range level.SampleNamed(t, cases, "admin-client-auth") {
-		t.Run(named, func(t *testing.T) {
+	for wantText, remove := range level.SampleNamed(t, cases, "admin-client-auth") {
+		t.Run(wantText, func(t *testing.T) {
 			t.Parallel()
 			l := initSecuredLab(t, lab.Config{Masters: 3, Workers: 2, Storage: 1})
 			remove(t, l)
+
 			for _, args := range [][]string{{"doctor"}, {"rebuild", "ncn-m001", "--dry-run"}} {
-				code, out, said := runOn(l, args...)
+				code, stdout, stderr := runInLab(l, args...)
 				assert.NotEqual(t, exitOK, code, args)
-				assert.Contains(t, strings.Join(strings.Fields(out+said), " "), named, args)
+				assert.Contains(t, strings.Join(strings.Fields(stdout+stderr), " "), wantText, args)
 			}
 			require.Empty(t, l.Cluster().Calls())
 		})
 	}
 }
 
-// The BMC of ncn-m001 is often unknown to HSM and SCSD. The lines of the site file for that case
-// work.
+// The BMC of ncn-m001 is often unknown to HSM and SCSD. The generated site file has commented-out
+// lines for that case, which must work.
 func TestFirstMasterWithABMCOnTheSiteNetwork(t *testing.T) {
 	l := initSecuredLab(t, lab.Config{Release: fakes.CSM16, Masters: 3, Workers: 2, Storage: 1})
 	login, err := l.Cluster().Credentials().Credential(t.Context(), "bmc/x3000c0s1b0")
@@ -157,22 +156,27 @@ func TestFirstMasterWithABMCOnTheSiteNetwork(t *testing.T) {
 	require.NoError(t, l.SetSecret("default", "ncn-m001-bmc", data))
 	text, err := site.Template("csm", "eniac")
 	require.NoError(t, err)
-	text, err = l.RewriteSiteFile(regexp.MustCompile(`(?m)^  ( *)#(\w.*\(m001\))$`).ReplaceAll(text, []byte("  $1$2")))
+	commentedLine := regexp.MustCompile(`(?m)^  ( *)#(\w.*\(m001\))$`)
+	text, err = l.RewriteSiteFile(commentedLine.ReplaceAll(text, []byte("  $1$2")))
 	require.NoError(t, err)
 	require.NoError(t, os.WriteFile(l.SiteFile(), text, 0o600))
+
 	requireExit(t, l, exitOK, "rebuild", "ncn-m001", "--dry-run")
 }
 
 func TestUnreadableJournalIsNotReportedAsEmpty(t *testing.T) {
 	l := initSecuredLab(t, lab.Config{Masters: 1, Workers: 1})
 	editSiteFile(t, l, "\njournal: journal", "\njournalEtcd: {endpoints: ['https://127.0.0.1:1']}") // no credentials
-	code, out, said := runOn(l, "jobs")
+
+	code, stdout, stderr := runInLab(l, "jobs")
 	require.NotEqual(t, exitOK, code)
-	require.NotContains(t, out+said, "no jobs")
-	_, out, _ = runOn(l, "jobs", "-o", "json")
-	require.NotContains(t, out, `"jobs": []`)
+	require.NotContains(t, stdout+stderr, "no jobs")
+
+	_, stdout, _ = runInLab(l, "jobs", "-o", "json")
+	require.NotContains(t, stdout, `"jobs": []`)
 }
 
+// editSiteFile replaces the first occurrence of old, which must exist.
 func editSiteFile(t *testing.T, l *lab.Lab, old, with string) {
 	text, err := os.ReadFile(l.SiteFile())
 	require.NoError(t, err)
@@ -183,26 +187,31 @@ func editSiteFile(t *testing.T, l *lab.Lab, old, with string) {
 func TestSwitchPasswordIsReported(t *testing.T) {
 	l := initSecuredLab(t, lab.Config{Masters: 1, Workers: 1})
 	require.Regexp(t, `switch password +- +absent`, requireExit(t, l, exitOK, "doctor"))
+
 	require.NoError(t, l.SetSecret("default", "switch-admin", map[string]string{"password": "secret"}))
 	require.Regexp(t, `switch password +- +good`, requireExit(t, l, exitOK, "doctor"))
 }
 
 func TestDayOneOnPlainKubernetes(t *testing.T) {
-	l, home := startLab(t, lab.Config{Masters: 1, Workers: 2}), useEmptyHome(t)
-	f := loadSite(t, l).File
-	for path, file := range map[string]string{
-		".kube/config": f.Kubeconfig, ".ssh/id_ed25519": f.SSH.Key, ".ssh/known_hosts": f.SSH.KnownHosts,
-	} {
+	l := startLab(t, lab.Config{Masters: 1, Workers: 2})
+	home := useEmptyHome(t)
+	labSite := loadSite(t, l).File
+	homeFiles := map[string]string{
+		".kube/config": labSite.Kubeconfig, ".ssh/id_ed25519": labSite.SSH.Key, ".ssh/known_hosts": labSite.SSH.KnownHosts,
+	}
+	for path, file := range homeFiles {
 		require.NoError(t, os.MkdirAll(filepath.Dir(filepath.Join(home, path)), 0o700))
 		require.NoError(t, os.Rename(file, filepath.Join(home, path)))
 	}
 	require.NoError(t, os.Remove(l.SiteFile()))
+
 	requireExit(t, l, exitOK, "init", "kubernetes", "--ssh-user", "root")
-	addresses := fmt.Sprintf("\nsettle: %v\npoll: %v\nnodes:\n", f.Settle, f.Poll)
-	for name, n := range f.Nodes {
+	addresses := fmt.Sprintf("\nsettle: %v\npoll: %v\nnodes:\n", labSite.Settle, labSite.Poll)
+	for name, n := range labSite.Nodes {
 		addresses += fmt.Sprintf("  %s: {addr: %q}\n", name, n.Addr)
 	}
 	editSiteFile(t, l, "\n#nodes:\n", addresses)
+
 	require.NotContains(t, requireExit(t, l, exitOK, "doctor"), "backups")
 	requireExit(t, l, exitRefused, "init-store") // the site needs no store
 	requireExit(t, l, exitOK, "reboot", "ncn-w001", "--confirm", "ncn-w001")
@@ -210,6 +219,7 @@ func TestDayOneOnPlainKubernetes(t *testing.T) {
 
 func TestInitKeepsAnExistingFile(t *testing.T) {
 	l := startLab(t, lab.Config{Workers: 1})
+
 	requireExit(t, l, exitRefused, "init", "slurm")
 	requireExit(t, l, exitOK, "nodes")
 }

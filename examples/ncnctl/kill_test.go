@@ -28,37 +28,38 @@ import (
 
 const victim = "ncn-w001"
 
-// killFixture is a lab, and what is seen of the rebuild of one of its nodes.
+// killFixture is a lab in which a child process rebuilds the victim.
 type killFixture struct {
 	*testing.T
 	lab *lab.Lab
 	dir string
 
-	mu     sync.Mutex
-	states map[string]bool // what the erasing had said when the node was powered off
+	mu         sync.Mutex
+	wipeStates map[string]bool // boot ID and wipe state file, at each power command
 }
 
 func newKillFixture(t *testing.T) *killFixture {
-	r := &killFixture{T: t, dir: filepath.Join(t.TempDir(), "lab"), states: map[string]bool{}}
-	l, err := lab.Start(t.Context(), lab.Config{Dir: r.dir, Workers: 2, Masters: 1, Speed: 400})
+	fixture := &killFixture{T: t, dir: filepath.Join(t.TempDir(), "lab"), wipeStates: map[string]bool{}}
+	l, err := lab.Start(t.Context(), lab.Config{Dir: fixture.dir, Workers: 2, Masters: 1, Speed: 400})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, l.Close()) })
-	r.lab = l
-	l.Cluster().OnCall(r.captureWipeState, nil)
-	return r
+	fixture.lab = l
+	l.Cluster().OnCall(fixture.captureWipeState, nil)
+	return fixture
 }
 
-// captureWipeState reads, before the node's power goes, what the erasing has said on it: it is lost
-// with the power.
+// captureWipeState saves the node's wipe state file before a power command, because /run does not
+// survive a power-off.
 func (kf *killFixture) captureWipeState(c fakes.Call) error {
 	if c.Op != fakes.PowerSet {
 		return nil
 	}
+
 	m := kf.lab.Cluster().Machine(victim)
 	for _, name := range m.ListPathsUnder("/run/lifecycle/wipe") {
 		if text, err := m.ReadFile(name); err == nil && filepath.Base(name) == "state" {
 			kf.mu.Lock()
-			kf.states[m.BootID()+"\n"+string(text)] = true
+			kf.wipeStates[m.BootID()+"\n"+string(text)] = true
 			kf.mu.Unlock()
 		}
 	}
@@ -88,10 +89,10 @@ func (kf *killFixture) startProcess(args ...string) (*exec.Cmd, *bytes.Buffer) {
 	return cmd, out
 }
 
-// newCommand is a child process: this test binary, as ncnctl (see TestMain).
+// newCommand prepares a child process that runs this test binary as ncnctl (see TestMain).
 func (kf *killFixture) newCommand(args ...string) (*exec.Cmd, *bytes.Buffer) {
 	cmd := exec.CommandContext(kf.Context(), "ncnctl", append([]string{"--site", kf.lab.SiteFile()}, args...)...)
-	cmd.Env = append(os.Environ(), hurry)
+	cmd.Env = append(os.Environ(), noRaceSleep)
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
 	return cmd, &out
@@ -122,13 +123,13 @@ func countLines(file string) int {
 	return bytes.Count(text, []byte("\n"))
 }
 
-// killPoint is when to kill: there are so many records in the journal, and events on the wire.
+// killPoint is reached once the journal and the lab's event log have at least these lengths.
 type killPoint struct{ records, events int }
 
 func (p killPoint) String() string { return fmt.Sprintf("%d records, %d events", p.records, p.events) }
 
-// spreadKillPoints spreads n of them over a run of so many records and events. Records are fine
-// where steps are short, events where they are long.
+// spreadKillPoints spreads n points over a run. It alternates between journal records, which cover
+// short steps well, and events, which reach into long steps.
 func spreadKillPoints(n, records, firstEvent, events int) []killPoint {
 	var all []killPoint
 	for i := range n {
@@ -141,16 +142,16 @@ func spreadKillPoints(n, records, firstEvent, events int) []killPoint {
 	return all
 }
 
-// TestKillAndResume kills a rebuild with SIGKILL at many moments, and resumes it in a new process:
-// it ends where the one that was not killed ends, and has erased once (I5, I12).
+// A rebuild is killed with SIGKILL at many points, and resumed in a new process. It must reach the
+// same result as an uninterrupted rebuild, and erase the node only once (I5, I12).
 func TestKillAndResume(t *testing.T) {
 	level.SkipIfQuick(t, "waits for nodes in real time")
 
-	whole := newKillFixture(t)
-	before := whole.countEvents()
-	whole.runNcnctl("rebuild", victim, "--confirm", victim, "--quiet")
-	whole.checkEnd()
-	records, events := whole.countRecords(), whole.countEvents()
+	baseline := newKillFixture(t)
+	before := baseline.countEvents()
+	baseline.runNcnctl("rebuild", victim, "--confirm", victim, "--quiet")
+	baseline.checkRebuiltOnce()
+	records, events := baseline.countRecords(), baseline.countEvents()
 	require.Greater(t, records, 20)
 
 	for _, at := range spreadKillPoints(level.Size(10, 10, 30), records, before, events) {
@@ -173,9 +174,15 @@ func (kf *killFixture) killAndResume(at killPoint) {
 	cmd, out := kf.startProcess("rebuild", victim, "--confirm", victim)
 	ended := make(chan error, 1)
 	go func() { ended <- cmd.Wait() }()
-	isDue := func() bool { return isAtEnd() || kf.countRecords() >= at.records && kf.countEvents() >= at.events }
-	for end := time.Now().Add(patience); !isDue(); {
-		require.True(kf, time.Now().Before(end), "the moment did not come: %s", out)
+
+	isDue := func() bool {
+		if isAtEnd() {
+			return true
+		}
+		return kf.countRecords() >= at.records && kf.countEvents() >= at.events
+	}
+	for end := time.Now().Add(waitTimeout); !isDue(); {
+		require.True(kf, time.Now().Before(end), "the kill point was not reached: %s", out)
 		select {
 		case err := <-ended:
 			require.Fail(kf, "the rebuild ended before the kill", "%v: %s", err, out)
@@ -185,22 +192,20 @@ func (kf *killFixture) killAndResume(at killPoint) {
 	if isAtEnd() {
 		require.True(kf, kf.isReinstalled(), "the rebuild was held before its end")
 	}
+
 	require.NoError(kf, cmd.Process.Kill())
 	require.Error(kf, <-ended)
 	release()
 
 	require.Equal(kf, lifecycle.StateOpen, kf.jobState())
 	before := kf.runStatus()
-	require.Regexp(
-		kf,
-		`(?m)^Job \S+: rebuild done \(\S+\)$`,
-		kf.runNcnctl("continue", victim),
-		"continue says what it did",
-	)
+	output := kf.runNcnctl("continue", victim)
+
+	require.Regexp(kf, `(?m)^Job \S+: rebuild done \(\S+\)$`, output)
 	if before.State == lifecycle.StateOpen {
 		require.Greater(kf, kf.runStatus().Epoch, before.Epoch)
 	}
-	kf.checkEnd()
+	kf.checkRebuiltOnce()
 }
 
 // A closed pipe and a closed terminal stop a rebuild at its next safe point, and it can be resumed.
@@ -213,41 +218,41 @@ func TestClosedOutputAndHangup(t *testing.T) {
 	defer signal.Reset(syscall.SIGHUP)
 
 	t.Run("a closed pipe stops the rebuild", func(t *testing.T) {
-		r := newKillFixture(t)
+		fixture := newKillFixture(t)
 
-		code := r.rebuildAndHangUp(func(_ *os.Process, output *os.File) { require.NoError(t, output.Close()) })
+		code := fixture.rebuildAndHangUp(func(_ *os.Process, output *os.File) { require.NoError(t, output.Close()) })
 
 		require.Equal(t, exitFailed, code)
-		r.checkStoppedAtSafePoint()
-		r.runNcnctl("continue", victim)
-		r.checkEnd()
+		fixture.checkStoppedAtSafePoint()
+		fixture.runNcnctl("continue", victim)
+		fixture.checkRebuiltOnce()
 	})
 
 	t.Run("a closed terminal stops the rebuild", func(t *testing.T) {
 		signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP)
-		r := newKillFixture(t)
+		fixture := newKillFixture(t)
 
-		code := r.rebuildAndHangUp(func(ncnctl *os.Process, output *os.File) {
+		code := fixture.rebuildAndHangUp(func(ncnctl *os.Process, output *os.File) {
 			require.NoError(t, ncnctl.Signal(syscall.SIGHUP))
 			readUntil(t, output, "Stopping at the next safe point")
 		})
 
 		require.Equal(t, exitFailed, code)
-		r.checkStoppedAtSafePoint()
-		r.runNcnctl("continue", victim)
-		r.checkEnd()
+		fixture.checkStoppedAtSafePoint()
+		fixture.runNcnctl("continue", victim)
+		fixture.checkRebuiltOnce()
 	})
 
 	t.Run("a closed terminal changes nothing under nohup", func(t *testing.T) {
 		signal.Ignore(syscall.SIGHUP)
-		r := newKillFixture(t)
+		fixture := newKillFixture(t)
 
-		code := r.rebuildAndHangUp(func(ncnctl *os.Process, _ *os.File) {
+		code := fixture.rebuildAndHangUp(func(ncnctl *os.Process, _ *os.File) {
 			require.NoError(t, ncnctl.Signal(syscall.SIGHUP))
 		})
 
 		require.Equal(t, exitOK, code)
-		r.checkEnd()
+		fixture.checkRebuiltOnce()
 	})
 }
 
@@ -264,7 +269,7 @@ func (kf *killFixture) rebuildAndHangUp(hangUp func(ncnctl *os.Process, output *
 	cmd.Stdout, cmd.Stderr = writer, writer
 	require.NoError(kf, cmd.Start())
 	require.NoError(kf, writer.Close())
-	require.Eventually(kf, isHeld, patience, time.Millisecond, "the node was not cordoned")
+	require.Eventually(kf, isHeld, waitTimeout, time.Millisecond, "the node was not cordoned")
 
 	hangUp(cmd.Process, reader)
 	release()
@@ -287,7 +292,7 @@ func (kf *killFixture) checkStoppedAtSafePoint() {
 func readUntil(t *testing.T, r io.Reader, text string) {
 	t.Helper()
 	for lines := bufio.NewScanner(r); !strings.Contains(lines.Text(), text); {
-		require.True(t, lines.Scan(), "%q was not said", text)
+		require.True(t, lines.Scan(), "%q was not printed", text)
 	}
 }
 
@@ -299,6 +304,7 @@ func (kf *killFixture) runStatus() journal.Status {
 	if len(runs) == 0 {
 		return journal.Status{}
 	}
+
 	require.Len(kf, runs, 1)
 	s, err := journal.ReadStatus(kf.Context(), j, runs[0].Run)
 	require.NoError(kf, err)
@@ -312,8 +318,9 @@ func (kf *killFixture) jobState() lifecycle.State {
 	return jobs[0].State
 }
 
-// checkEnd checks that the node was rebuilt, once, and that no invariant was broken.
-func (kf *killFixture) checkEnd() {
+// checkRebuiltOnce checks that only the victim was rebuilt, exactly once, and that no invariant was
+// violated.
+func (kf *killFixture) checkRebuiltOnce() {
 	require.Equal(kf, lifecycle.StateDone, kf.runStatus().State)
 	for _, n := range kf.lab.Nodes() {
 		want := 1
@@ -324,22 +331,23 @@ func (kf *killFixture) checkEnd() {
 		require.False(kf, n.Armed, n.Name)
 		require.True(kf, n.Finished, n.Name)
 	}
+
 	kf.checkOneErase()
 	require.Equal(kf, lifecycle.StateDone, kf.jobState())
 	require.Empty(kf, kf.lab.Violations())
 }
 
-// checkOneErase looks at what the erasing has said on the node, and at what came over the wire.
+// checkOneErase checks that the wipe state files and the event log show a single wipe.
 func (kf *killFixture) checkOneErase() {
 	kf.mu.Lock()
 	defer kf.mu.Unlock()
-	require.NotEmpty(kf, kf.states, "nobody saw the erasing")
+	require.NotEmpty(kf, kf.wipeStates, "no wipe was observed")
 	boots := map[string]bool{}
-	for state := range kf.states {
-		boot, said, _ := strings.Cut(state, "\n")
+	for state := range kf.wipeStates {
+		boot, wipeState, _ := strings.Cut(state, "\n")
 		boots[boot] = true
-		require.Equal(kf, 1, strings.Count(said, "erasing\n"), said)
-		require.Equal(kf, 1, strings.Count(said, "done\n"), said)
+		require.Equal(kf, 1, strings.Count(wipeState, "erasing\n"), wipeState)
+		require.Equal(kf, 1, strings.Count(wipeState, "done\n"), wipeState)
 	}
 	require.Len(kf, boots, 1, "it was erased on more than one boot")
 

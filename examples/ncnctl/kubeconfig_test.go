@@ -68,7 +68,7 @@ func TestSwitchingTheKubectlContextDoesNotRebootAnotherCluster(t *testing.T) {
 	c.writeKubeconfig(t, "production", both)
 	before := c.production.Cluster().Machine("worker1").BootID()
 
-	runOn(c.staging, "reboot", "worker1", "--confirm", "worker1") // fails, because of the other SSH key
+	runInLab(c.staging, "reboot", "worker1", "--confirm", "worker1") // fails, because of the other SSH key
 
 	require.Equal(t, before, c.production.Cluster().Machine("worker1").BootID())
 

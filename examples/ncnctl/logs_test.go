@@ -11,21 +11,23 @@ import (
 )
 
 func TestLogsFollowPrintsEachAttemptOnceUntilTheJobEnds(t *testing.T) {
-	asOperator(t, fakes.CSM16, func(o operator) {
+	onCSMCluster(t, fakes.CSM16, func(o operator) {
 		id := o.detach("reboot ncn-w001 --confirm ncn-w001")
+
 		o.expect(exitUsage, "logs -f -o json "+id)
 		o.expect(exitFailed, "logs -f --timeout 1m "+id)
-		out, _ := o.expect(exitOK, "show -o json "+id)
-		require.NotContains(o.t, out, "paused")
+		stdout, _ := o.expect(exitOK, "show -o json "+id)
+		require.NotContains(o.t, stdout, "paused")
 
 		followed := make(chan string, 1)
 		go func() {
-			_, out, _ := o.run("logs", "-f", id)
-			followed <- out
+			_, stdout, _ := o.run("logs", "-f", id)
+			followed <- stdout
 		}()
 		synctest.Wait()
 		o.expect(exitOK, "continue "+id)
 
+		// Only "logs -f" also prints a line when a step begins.
 		var results strings.Builder
 		for line := range strings.Lines(<-followed) {
 			if !strings.Contains(line, ": begun: ") {

@@ -20,10 +20,10 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// giveReasons replaces the placeholders of an advised command.
+// giveReasons fills in the REASON placeholders of a suggested command.
 func giveReasons(command string) string { return strings.ReplaceAll(command, "=REASON", "=ticket-7") }
 
-// nameAllDisks returns the flags with which the nodes lose /srv/data.
+// nameAllDisks returns --disk flags for all disks of the nodes, including the one with /srv/data.
 func (o operator) nameAllDisks(nodes ...string) (flags string) {
 	for _, node := range nodes {
 		system, data := o.diskIDs(node)
@@ -32,69 +32,67 @@ func (o operator) nameAllDisks(nodes ...string) (flags string) {
 	return flags
 }
 
+// requireGenerations checks how often two workers were installed: 1 means never reinstalled.
 func (o operator) requireGenerations(worker1, worker2 int) {
 	o.t.Helper()
 	require.Equal(o.t, worker1, o.Machine("worker1").Generation())
 	require.Equal(o.t, worker2, o.Machine("worker2").Generation())
 }
 
-// typist answers each question.
-type typist func() string
-
-func (answer typist) Read(p []byte) (int, error) { return copy(p, answer()+"\n"), nil }
-
-func (o operator) answer(text string, want int, command string) (said string) {
-	o.t.Helper()
-	code, _, said := o.runOnTerminal(typist(func() string { return text }), strings.Fields(command)...)
-	require.Equal(o.t, want, code, command)
-	return said
-}
-
 const lossesOfBoth = `(?s)Losses of worker1:\n +data:/srv/data: .*Losses of worker2:\n +data:/srv/data: `
 
 func TestRefusalListsTheLossesOfAllNodesAndItsCommandWorks(t *testing.T) {
-	onKubeadmSite(t, true, func(o operator) {
+	onKubeadmCluster(t, withBMCs, func(o operator) {
 		command := "rebuild worker1 worker2" + o.nameAllDisks("worker1", "worker2")
+
 		plan, _ := o.expectNoChange(exitRefused, command+" --dry-run")
 		require.Regexp(o.t, lossesOfBoth, plan)
-		for _, name := range []string{
+
+		insufficient := []string{
 			"data:/srv/data", "worker1:data:/srv/data", "worker[1-3]:data:/srv/data", ":osds",
-		} {
+		}
+		for _, name := range insufficient {
 			o.expectNoChange(exitRefused, command+" --confirm lab:2 --accept "+name+"=x")
 		}
 		o.expectNoChange(exitOK, command+" --dry-run --accept worker[1-2]:data:/srv/data=x")
 
-		_, said := o.expectNoChange(exitRefused, command+" --confirm lab:2")
-		require.Regexp(o.t, lossesOfBoth, said)
-		failure := parseFailure(o.t, said)
+		_, stderr := o.expectNoChange(exitRefused, command+" --confirm lab:2")
+		require.Regexp(o.t, lossesOfBoth, stderr)
+		failure := parseFailure(o.t, stderr)
 		require.NotContains(o.t, failure.nextText(), "--accept")
+
 		advised := failure.alternatives[0][0] + " --confirm lab:2"
 		o.expectNoChange(exitRefused, advised)
-		_, said = o.expect(exitOK, giveReasons(advised))
-		require.Regexp(o.t, lossesOfBoth, said)
+		_, stderr = o.expect(exitOK, giveReasons(advised))
+		require.Regexp(o.t, lossesOfBoth, stderr)
 		o.requireGenerations(2, 2)
 	})
 }
 
+// The --accept-shown flag only works with a prompt, where an operator sees the list of losses.
 func TestAcceptShownNeedsAttentionWhoSeesTheList(t *testing.T) {
-	for _, isContinued := range []bool{false, true} {
-		onKubeadmSite(t, true, func(o operator) {
-			command := "rebuild worker1 worker2" + o.nameAllDisks("worker1", "worker2")
-			if isContinued {
-				o.failJobAt("worker1", "backup", "rebuild worker1 worker2")
-				o.expect(exitFailed, "continue worker1 --confirm lab:2"+o.nameAllDisks("worker1", "worker2"))
-				_, out, _ := o.run("show", "worker1")
-				require.Contains(o.t, out, "Losses of worker1:\n  data:/srv/data: ")
-				command = "continue worker1"
-			}
-			command += " --accept-shown copies"
-			o.expectNoChange(exitRefused, command)
-			o.expectNoChange(exitRefused, command+" --confirm lab:2")
-			o.answer("lab:2", exitRefused, command+" --confirm lab:2")
-			require.Regexp(o.t, lossesOfBoth, o.answer("no", exitRefused, command))
-			o.requireGenerations(1, 1)
-			o.answer("lab:2", exitOK, command)
-			o.requireGenerations(2, 2)
+	for name, isContinued := range map[string]bool{"new job": false, "continued job": true} {
+		t.Run(name, func(t *testing.T) {
+			onKubeadmCluster(t, withBMCs, func(o operator) {
+				command := "rebuild worker1 worker2" + o.nameAllDisks("worker1", "worker2")
+				if isContinued {
+					o.failJobAt("worker1", "backup", "rebuild worker1 worker2")
+					o.expect(exitFailed, "continue worker1 --confirm lab:2"+o.nameAllDisks("worker1", "worker2"))
+					_, stdout, _ := o.run("show", "worker1")
+					require.Contains(o.t, stdout, "Losses of worker1:\n  data:/srv/data: ")
+					command = "continue worker1"
+				}
+				command += " --accept-shown copies"
+
+				o.expectNoChange(exitRefused, command)
+				o.expectNoChange(exitRefused, command+" --confirm lab:2")
+				o.answer("lab:2", exitRefused, command+" --confirm lab:2")
+				require.Regexp(o.t, lossesOfBoth, o.answer("no", exitRefused, command))
+				o.requireGenerations(1, 1)
+
+				o.answer("lab:2", exitOK, command)
+				o.requireGenerations(2, 2)
+			})
 		})
 	}
 }
@@ -115,41 +113,52 @@ func (o operator) addVolume(name string) {
 }
 
 func TestAcceptShownDoesNotCoverChangesDuringTheQuestion(t *testing.T) {
-	for _, change := range []func(operator){operator.rebindVolume, func(o operator) { o.addVolume("late") }} {
-		onKubeadmSite(t, true, func(o operator) {
-			o.addVolume("db")
-			slow := typist(func() string {
-				change(o)
-				return "worker1"
+	tests := map[string]func(operator){
+		"volume is rebound": operator.rebindVolume,
+		"volume is added":   func(o operator) { o.addVolume("late") },
+	}
+	for name, change := range tests {
+		t.Run(name, func(t *testing.T) {
+			onKubeadmCluster(t, withBMCs, func(o operator) {
+				o.addVolume("db")
+				slow := typist(func() string {
+					change(o)
+					return "worker1"
+				})
+
+				code, _, stderr := o.runOnTerminal(slow, "rebuild", "worker1", "--accept-shown", "copies")
+
+				require.Regexp(o.t, `(?m)^ +volume:db: .*default/db.*accepted: copies`, stderr)
+				require.Equal(o.t, exitRefused, code)
+				o.requireGenerations(1, 1)
 			})
-			code, _, said := o.runOnTerminal(slow, "rebuild", "worker1", "--accept-shown", "copies")
-			require.Regexp(o.t, `(?m)^ +volume:db: .*default/db.*accepted: copies`, said)
-			require.Equal(o.t, exitRefused, code)
-			o.requireGenerations(1, 1)
 		})
 	}
 }
 
 func TestContinueRenewsAnAcceptanceThatHasEnded(t *testing.T) {
-	for _, followsAdvice := range []bool{true, false} {
-		onKubeadmSite(t, true, func(o operator) {
-			o.addVolume("db")
-			command := "continue " + o.detach("rebuild worker1 --confirm worker1 --accept volume:db=a-copy")
-			o.rebindVolume()
-			next := o.requireCode(exitRefused, command)
-			o.requireGenerations(1, 1)
-			command += " --accept-shown ticket-7"
-			if followsAdvice {
-				command = giveReasons(o.nextWith("--accept worker1:volume:db=", next))
-			}
-			require.Regexp(o.t, `volume:db: .*shop/orders.*accepted: ticket-7`, o.answer("worker1", exitOK, command))
-			o.requireGenerations(2, 1)
+	for name, followsAdvice := range map[string]bool{"--accept": true, "--accept-shown": false} {
+		t.Run(name, func(t *testing.T) {
+			onKubeadmCluster(t, withBMCs, func(o operator) {
+				o.addVolume("db")
+				command := "continue " + o.detach("rebuild worker1 --confirm worker1 --accept volume:db=a-copy")
+				o.rebindVolume()
+				next := o.expectConfirmed(exitRefused, command)
+				o.requireGenerations(1, 1)
+
+				command += " --accept-shown ticket-7"
+				if followsAdvice {
+					command = giveReasons(o.findCommand(next, "--accept worker1:volume:db="))
+				}
+				require.Regexp(o.t, `volume:db: .*shop/orders.*accepted: ticket-7`, o.answer("worker1", exitOK, command))
+				o.requireGenerations(2, 1)
+			})
 		})
 	}
 }
 
 func TestUnattendedTakesNoConsent(t *testing.T) {
-	onKubeadmSite(t, true, func(o operator) {
+	onKubeadmCluster(t, withBMCs, func(o operator) {
 		o.expectNoChange(exitUsage, "unattended reboot worker1 --accept outlet=x")
 		o.expectNoChange(exitUsage, "unattended reboot worker1 --accept-shown x")
 		o.expectNoChange(exitRefused, "unattended reboot worker1 --waive worker1:workloads=x")
@@ -157,44 +166,48 @@ func TestUnattendedTakesNoConsent(t *testing.T) {
 }
 
 func TestEachOperationWithLossesTakesAccept(t *testing.T) {
-	asOperator(t, fakes.CSM16, func(o operator) {
+	onCSMCluster(t, fakes.CSM16, func(o operator) {
 		for _, op := range ncn.Ops() {
 			if op.UsesField("accept") {
 				command := strings.Join(advice.Subcommand(op), " ")
-				_, said := o.expect(exitRefused, command+" ncn-w001 --accept outlet=REASON")
-				require.Contains(o.t, said, "needs a reason")
+				_, stderr := o.expect(exitRefused, command+" ncn-w001 --accept outlet=REASON")
+				require.Contains(o.t, stderr, "needs a reason")
 			}
 		}
 	})
 }
 
 func TestAdvisedFlagsAreReadBackAsTheSameConsent(t *testing.T) {
-	onKubeadmSite(t, true, func(o operator) {
+	onKubeadmCluster(t, withBMCs, func(o operator) {
 		spec := ncn.Spec{Op: ncn.OpRebuild, Waive: ncn.Waivers{"test:a: b": "x"}}
 		spec.Consent = map[string]ncn.Consent{"worker1": {
 			Unreachable: true, Backup: ncn.NoFiles, Disks: []string{"wwn-2", "wwn-1"},
 			Accept: map[string]string{"osds": "see https://t/?id=7", "data:/srv/a=b:c, d": "x"},
 			Waive:  ncn.Waivers{"test:c": "y"},
 		}}
+
 		for _, hosts := range [][]string{{"worker1"}, {"worker1", "worker2"}} {
 			spec.Hosts = hosts
-			c := parseArgs(o.t, advice.Arguments(spec)...).Rebuild
-			consent, err := c.Recovery.toConsent(o.t.Context(), o.site, hosts, c.Waive)
+			flags := parseArgs(o.t, advice.Arguments(spec)...).Rebuild
+			consent, err := flags.Recovery.toConsent(o.t.Context(), o.site, hosts, flags.Waive)
+
 			require.NoError(o.t, err)
 			require.Equal(o.t, spec.Consent, consent)
-			require.Equal(o.t, spec.Waive, waiversWithoutNode(c.Waive))
+			require.Equal(o.t, spec.Waive, waiversWithoutNode(flags.Waive))
 		}
 	})
 }
 
 func TestWaiverAtContinueIsForFailedAndNamedNodes(t *testing.T) {
-	onKubeadmSite(t, true, func(o operator) {
+	onKubeadmCluster(t, withBMCs, func(o operator) {
 		fail := func(context.Context, ncn.Task) error { return lifecycle.Precondition.Errorf("the link is down") }
 		o.site.Checks = []ncn.Check{{Name: "fabric", Timeout: time.Minute, Run: fail}}
-		o.runCommand("reboot worker1 worker2 worker3 --check fabric")
-		_, said := o.expect(exitPartial, "continue worker1 --confirm lab:3 --waive fabric=a --waive worker2:fabric=b")
-		require.Contains(o.t, said, "Waived for worker1: fabric (a)")
-		require.Contains(o.t, said, "Waived for worker2: fabric (b)")
+		o.runConfirmed("reboot worker1 worker2 worker3 --check fabric")
+
+		_, stderr := o.expect(exitPartial, "continue worker1 --confirm lab:3 --waive fabric=a --waive worker2:fabric=b")
+
+		require.Contains(o.t, stderr, "Waived for worker1: fabric (a)")
+		require.Contains(o.t, stderr, "Waived for worker2: fabric (b)")
 		failed := listFailedHosts(o.newestJob())
 		require.Len(o.t, failed, 1)
 		require.Equal(o.t, "worker3", failed[0].Name)
@@ -202,11 +215,12 @@ func TestWaiverAtContinueIsForFailedAndNamedNodes(t *testing.T) {
 }
 
 func TestDryRunSuggestsDisposablePathsThatWork(t *testing.T) {
-	onKubeadmSite(t, true, func(o operator) {
+	onKubeadmCluster(t, withBMCs, func(o operator) {
 		for _, node := range []string{"worker1", "worker2"} {
 			require.NoError(o.t, o.Machine(node).PutFile("/opt/agent: [1]/state", fakes.File{Data: []byte("x")}))
 		}
 		const command = "rebuild worker1 worker2 --dry-run"
+
 		plan, _ := o.expectNoChange(exitRefused, command)
 		lines := regexp.MustCompile(`# disposable:\n(#.*\n)+`).FindString(plan)
 		require.Equal(o.t, 1, strings.Count(lines, "/opt/agent"))
@@ -238,27 +252,36 @@ func TestPromptStatesTheLossesThatHaveNoID(t *testing.T) {
 		}
 	}
 
-	onKubeadmSite(t, true, func(o operator) {
-		requireStates(o, "reboot worker1")
-		requireStates(o, "rebuild worker1", unsaved)
-		o.site.DisposablePaths = []string{"/"}
-		requireStates(o, "rebuild worker1", unsaved, unscanned)
-	})
-	onCluster(t, fakes.Layout{Masters: 3, Workers: 3}, func(o operator) {
-		requireStates(o, "reboot ncn-w002")
-		requireStates(o, "rebuild ncn-w002", unsaved, unscanned)
-		o.expect(exitOK, "drain ncn-w002 --confirm ncn-w002")
-		time.Sleep(10 * time.Minute) // until the evicted pods run again
-		requireStates(o, "step wipe ncn-w002", unsaved, unscanned)
+	t.Run("kubeadm", func(t *testing.T) {
+		onKubeadmCluster(t, withBMCs, func(o operator) {
+			requireStates(o, "reboot worker1")
+			requireStates(o, "rebuild worker1", unsaved)
 
-		o.expect(exitOK, "step backup ncn-w002")
-		o.turnOff("ncn-w002")
-		requireStates(o, "rebuild ncn-w002 --unreachable ncn-w002", unsaved, unscanned, reverted)
+			o.site.DisposablePaths = []string{"/"}
+			requireStates(o, "rebuild worker1", unsaved, unscanned)
+		})
+	})
+
+	t.Run("CSM", func(t *testing.T) {
+		onCluster(t, fakes.Layout{Masters: 3, Workers: 3}, func(o operator) {
+			requireStates(o, "reboot ncn-w002")
+			requireStates(o, "rebuild ncn-w002", unsaved, unscanned)
+
+			o.expect(exitOK, "drain ncn-w002 --confirm ncn-w002")
+			time.Sleep(10 * time.Minute) // until the evicted pods run again
+			requireStates(o, "step wipe ncn-w002", unsaved, unscanned)
+
+			o.expect(exitOK, "step backup ncn-w002")
+			o.turnOff("ncn-w002")
+			requireStates(o, "rebuild ncn-w002 --unreachable ncn-w002", unsaved, unscanned, reverted)
+		})
 	})
 }
 
 func TestPromptOfAComputeUpgradeWarnsAgainstAResume(t *testing.T) {
 	var text strings.Builder
+
 	new(crusCmd).printUpgradePreview(&console{w: &text}, crus.Selection{Nodes: []string{"cn1"}})
+
 	require.Contains(t, text.String(), "could kill a new job")
 }

@@ -1,347 +1,39 @@
 package main
 
 import (
-	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
 	"flag"
-	"fmt"
-	"io"
-	"net/http"
-	"os"
 	"path/filepath"
-	"regexp"
-	"strconv"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
 	"github.com/rogpeppe/go-internal/testscript"
 	"github.com/stretchr/testify/require"
-	"sigs.k8s.io/yaml"
 
 	"github.com/ncnkit/lifecycle/examples/lab"
 	"github.com/ncnkit/lifecycle/examples/site"
-	"github.com/ncnkit/lifecycle/fakes"
-	"github.com/ncnkit/lifecycle/internal/test/level"
-	"github.com/ncnkit/lifecycle/job"
-	"github.com/ncnkit/lifecycle/journal"
 )
 
 var update = flag.Bool("update", false, "rewrite the golden parts of the scripts")
 
-// hurry has a child process that was built with the race detector end without its second of sleep.
-const hurry = "GORACE=atexit_sleep_ms=0"
+// noRaceSleep stops the race detector from sleeping for a second when a child process exits.
+const noRaceSleep = "GORACE=atexit_sleep_ms=0"
 
-// patience bounds every wait of a test.
-const patience = 2 * time.Minute
+// waitTimeout bounds every wait of a test.
+const waitTimeout = 2 * time.Minute
 
 func TestMain(m *testing.M) {
 	systemSite = "/nonexistent/ncnctl/site.yaml"
 	testscript.Main(m, map[string]func(){"ncnctl": main, "exits": runExpectingExitCode})
 }
 
-// runExpectingExitCode is "exits CODE ARG…": ncnctl with these arguments, which must end with that
-// code.
-func runExpectingExitCode() {
-	want, err := strconv.Atoi(os.Args[1])
-	if err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		os.Exit(1)
-	}
-	got := run(context.Background(), os.Args[2:], os.Stdin, os.Stdout, os.Stderr, os.Getenv)
-	if got != want {
-		fmt.Fprintf(os.Stderr, "exit code %d, want %d\n", got, want)
-		os.Exit(1)
-	}
-}
-
-type (
-	labKey     struct{}
-	releaseKey struct{} // of a *func(), which ends a hold
-)
-
-func TestScripts(t *testing.T) {
-	all, err := filepath.Glob("testdata/script/*.txtar")
-	require.NoError(t, err)
-	quick := []string{"testdata/script/help.txtar", "testdata/script/refuse.txtar", "testdata/script/storage.txtar"}
-	runScripts(t, level.Sample(quick, all))
-}
-
-func TestSlowScripts(t *testing.T) {
-	level.SkipIfQuick(t, "waits for nodes in real time")
-
-	files, err := filepath.Glob("testdata/script/slow/*.txtar")
-	require.NoError(t, err)
-	runScripts(t, files)
-}
-
-// runScripts runs each script in the directory of its own lab, where it finds site.yaml. A file
-// named "speed" in a script sets the lab's speed. BSS records boot script fetches in whole seconds,
-// so at the default speed of 1000, a script must not boot the same node twice.
-func runScripts(t *testing.T, files []string) {
-	require.NotEmpty(t, files)
-	testscript.Run(t, testscript.Params{
-		Files:               files,
-		UpdateScripts:       *update,
-		RequireExplicitExec: true,
-		RequireUniqueNames:  true,
-		Setup: func(env *testscript.Env) error {
-			env.Vars = append(env.Vars, "TZ=UTC", hurry)
-			cfg := lab.Config{Dir: filepath.Join(env.WorkDir, "lab"), Masters: 1, Workers: 4, Storage: 1, Speed: 1000}
-			cfg.Release = fakes.CSM12 // the scripts name its images
-			if text, err := os.ReadFile(filepath.Join(env.WorkDir, "speed")); err == nil {
-				if _, err := fmt.Sscan(string(text), &cfg.Speed); err != nil {
-					return err
-				}
-			}
-			if text, err := os.ReadFile(filepath.Join(env.WorkDir, "nodes")); err == nil {
-				if _, err := fmt.Sscan(string(text), &cfg.Masters, &cfg.Workers, &cfg.Storage); err != nil {
-					return err
-				}
-			}
-			l, err := lab.Start(context.Background(), cfg)
-			if err != nil {
-				return err
-			}
-			env.Defer(func() { _ = l.Close() })
-			env.Values[labKey{}], env.Values[releaseKey{}] = l, new(func())
-			env.Cd = cfg.Dir
-			return nil
-		},
-		Cmds: map[string]func(*testscript.TestScript, bool, []string){
-			"invariants": checkInvariants, "await": waitForJournalMatch, "fault": injectFault,
-			"faultafter": injectFaultAfterMatch, "control": callControlAPI, "untouched": checkLabUnchanged,
-			"node": checkNodeState, "latest": setLatestJobID,
-			"fetch": fetchURL, "hold": holdRuns, "release": releaseRuns, "plainsite": stripCrayServices,
-			"download": downloadNodeFiles, "installed": waitUntilInstalled,
-		},
-	})
-}
-
-// checkInvariants is "invariants": no invariant of the library may have been broken in the lab.
-func checkInvariants(ts *testscript.TestScript, _ bool, _ []string) {
-	if breaches := ts.Value(labKey{}).(*lab.Lab).Violations(); len(breaches) > 0 {
-		ts.Fatalf("broken invariants: %v", breaches)
-	}
-}
-
-// waitForJournalMatch is "await PATTERN": it waits until a journal of the lab has a match.
-func waitForJournalMatch(ts *testscript.TestScript, _ bool, args []string) {
-	pattern := regexp.MustCompile(args[0])
-	for end := time.Now().Add(patience); time.Now().Before(end); time.Sleep(2 * time.Millisecond) {
-		if hasJournalMatch(ts.MkAbs("journal"), pattern) {
-			return
-		}
-	}
-	ts.Fatalf("no journal has a match for %s", args[0])
-}
-
-// waitUntilInstalled is "installed NODE": it waits until the node has a new system.
-func waitUntilInstalled(ts *testscript.TestScript, _ bool, args []string) {
-	for end := time.Now().Add(patience); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
-		for _, n := range ts.Value(labKey{}).(*lab.Lab).Nodes() {
-			if n.Name == args[0] && n.Generation > 1 {
-				return
-			}
-		}
-	}
-	ts.Fatalf("%s was not installed", args[0])
-}
-
-func hasJournalMatch(dir string, pattern *regexp.Regexp) bool {
-	files, _ := filepath.Glob(filepath.Join(dir, "runs", "*.jsonl"))
-	for _, f := range files {
-		if text, err := os.ReadFile(f); err == nil && pattern.Match(text) {
-			return true
-		}
-	}
-	return false
-}
-
-// injectFaultAfterMatch is "faultafter PATTERN JSON": the fault hits the first call of its
-// operation after a journal has a match.
-func injectFaultAfterMatch(ts *testscript.TestScript, _ bool, args []string) {
-	l, dir := ts.Value(labKey{}).(*lab.Lab), ts.MkAbs("journal")
-	pattern, f := regexp.MustCompile(args[0]), parseFault(ts, args[1])
-	inject := sync.OnceValue(func() error {
-		l.Cluster().OnCall(nil, nil)
-		return l.InjectFault(f)
-	})
-	l.Cluster().OnCall(func(c fakes.Call) error {
-		if c.Op == f.Op && hasJournalMatch(dir, pattern) {
-			return inject()
-		}
-		return nil
-	}, nil)
-}
-
-// injectFault is "fault JSON": it arms a fault in the lab.
-func injectFault(ts *testscript.TestScript, _ bool, args []string) {
-	ts.Check(ts.Value(labKey{}).(*lab.Lab).InjectFault(parseFault(ts, args[0])))
-}
-
-func parseFault(ts *testscript.TestScript, text string) (f lab.Fault) {
-	dec := json.NewDecoder(bytes.NewReader([]byte(text)))
-	dec.DisallowUnknownFields()
-	ts.Check(dec.Decode(&f))
-	return f
-}
-
-// holdRuns is "hold": until "release", it blocks every run at the end of its power-on step, however
-// long the script's other commands take. It does so by making BSS hang for that node, so a command
-// that queries the node in the meantime waits for its timeout.
-func holdRuns(ts *testscript.TestScript, _ bool, _ []string) {
-	gate := make(chan struct{})
-	open := sync.OnceFunc(func() { close(gate) })
-	ts.Defer(open)
-	*ts.Value(releaseKey{}).(*func()) = open
-	var switched sync.Map // hosts
-	ts.Value(labKey{}).(*lab.Lab).Cluster().OnCall(func(c fakes.Call) error {
-		if c.Op == fakes.PowerSet && c.Detail == "on" {
-			switched.Store(c.Host, true)
-		}
-		if _, ok := switched.Load(c.Host); ok && c.Op == fakes.BSSHistory {
-			<-gate
-		}
-		return nil
-	}, nil)
-}
-
-func releaseRuns(ts *testscript.TestScript, _ bool, _ []string) {
-	ts.Value(labKey{}).(*lab.Lab).Cluster().OnCall(nil, nil)
-	(*ts.Value(releaseKey{}).(*func()))()
-}
-
-// fetchURL is "fetch FILE PATH STATUS TO": a GET of PATH, or of what is in the file @PATH, from the
-// server whose URL is in FILE, as soon as it is there; the response, which must have that status,
-// goes to TO.
-func fetchURL(ts *testscript.TestScript, _ bool, args []string) {
-	base, err := os.ReadFile(ts.MkAbs(args[0]))
-	for end := time.Now().Add(patience); err != nil && time.Now().Before(end); time.Sleep(2 * time.Millisecond) {
-		base, err = os.ReadFile(ts.MkAbs(args[0]))
-	}
-	ts.Check(err)
-	path := args[1]
-	if file, ok := strings.CutPrefix(path, "@"); ok {
-		path = ts.ReadFile(file)
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
-	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, strings.TrimSpace(string(base))+path, nil)
-	ts.Check(err)
-	resp, err := (&http.Transport{DisableKeepAlives: true}).RoundTrip(req)
-	ts.Check(err)
-	defer resp.Body.Close()
-	body, err := io.ReadAll(resp.Body)
-	ts.Check(err)
-	ts.Check(os.WriteFile(ts.MkAbs(args[3]), body, 0o600))
-	if strconv.Itoa(resp.StatusCode) != args[2] {
-		ts.Fatalf("%s: %s, want %s:\n%s", args[1], resp.Status, args[2], body)
-	}
-}
-
-// callControlAPI is "control METHOD PATH JSON": a request to the lab's control endpoint.
-func callControlAPI(ts *testscript.TestScript, _ bool, args []string) {
-	s, err := site.Load(ts.Value(labKey{}).(*lab.Lab).SiteFile())
-	ts.Check(err)
-	defer s.Close()
-	req, err := http.NewRequestWithContext(context.Background(), args[0], s.File.Gateway+args[1],
-		strings.NewReader(args[2]))
-	ts.Check(err)
-	resp, err := http.DefaultClient.Do(req)
-	ts.Check(err)
-	defer resp.Body.Close()
-	if text, _ := io.ReadAll(resp.Body); resp.StatusCode != http.StatusNoContent {
-		ts.Fatalf("%s: %s", resp.Status, text)
-	}
-}
-
-// stripCrayServices is "plainsite [FILE]": it removes Cray services, credentials, BMCs and backups
-// from site.yaml, and appends FILE.
-func stripCrayServices(ts *testscript.TestScript, _ bool, args []string) {
-	var f site.File
-	ts.Check(yaml.Unmarshal([]byte(ts.ReadFile("site.yaml")), &f))
-	for name, n := range f.Nodes {
-		f.Nodes[name] = site.Node{Addr: n.Addr}
-	}
-	text, err := yaml.Marshal(site.File{
-		Cluster: f.Cluster, Kubeconfig: f.Kubeconfig, SSH: f.SSH, Journal: f.Journal, Nodes: f.Nodes, Poll: f.Poll,
-		Settle: f.Settle,
-	})
-	ts.Check(err)
-	for _, file := range args {
-		text = append(text, ts.ReadFile(file)...)
-	}
-	ts.Check(os.WriteFile(ts.MkAbs("site.yaml"), text, 0o600))
-}
-
-// downloadNodeFiles is "download NODE DIR TO": it copies the files below a directory of a node.
-func downloadNodeFiles(ts *testscript.TestScript, _ bool, args []string) {
-	m := ts.Value(labKey{}).(*lab.Lab).Cluster().Machine(args[0])
-	ts.Check(copyNodeFiles(m, args[1], ts.MkAbs(args[2])))
-}
-
-func copyNodeFiles(m *fakes.Machine, dir, localDir string) error {
-	for _, name := range m.ListPathsUnder(dir) {
-		text, err := m.ReadFile(name)
-		if err != nil {
-			continue // a directory
-		}
-		to := localDir + strings.TrimPrefix(name, dir)
-		if err := os.MkdirAll(filepath.Dir(to), 0o700); err != nil {
-			return err
-		}
-		if err := os.WriteFile(to, text, 0o600); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// checkLabUnchanged checks that nothing in the lab was changed.
-func checkLabUnchanged(ts *testscript.TestScript, _ bool, _ []string) {
-	for _, c := range ts.Value(labKey{}).(*lab.Lab).Cluster().Calls() {
-		ts.Fatalf("%s %s on %s: %s", c.Op, c.Name, c.Host, c.Detail)
-	}
-}
-
-// checkNodeState is "node NAME GENERATION armed|disarmed": how the node must stand.
-func checkNodeState(ts *testscript.TestScript, _ bool, args []string) {
-	for _, n := range ts.Value(labKey{}).(*lab.Lab).Nodes() {
-		if n.Name != args[0] {
-			continue
-		}
-		if want := args[1] + " " + args[2]; formatNodeState(n) != want {
-			ts.Fatalf("%s is %s, want %s", n.Name, formatNodeState(n), want)
-		}
-		return
-	}
-	ts.Fatalf("there is no node %s", args[0])
-}
-
-func formatNodeState(n lab.Node) string {
-	if n.Armed {
-		return fmt.Sprintf("%d armed", n.Generation)
-	}
-	return fmt.Sprintf("%d disarmed", n.Generation)
-}
-
-// setLatestJobID is "latest NAME": it puts the ID of the newest job into the variable NAME.
-func setLatestJobID(ts *testscript.TestScript, _ bool, args []string) {
-	jobs, err := job.New(journal.NewDir(ts.MkAbs("journal"))).List(context.Background(), job.Filter{Limit: 1})
-	ts.Check(err)
-	if len(jobs) == 0 {
-		ts.Fatalf("there is no job")
-	}
-	ts.Setenv(args[0], jobs[0].ID)
-}
-
 // startLab starts a lab that ends with the test.
 func startLab(t *testing.T, cfg lab.Config) *lab.Lab {
-	cfg.Dir, cfg.Speed = filepath.Join(t.TempDir(), "lab"), cmp.Or(cfg.Speed, 1000)
+	cfg.Dir = filepath.Join(t.TempDir(), "lab")
+	cfg.Speed = cmp.Or(cfg.Speed, 1000)
+
 	l, err := lab.Start(context.Background(), cfg)
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, l.Close()) })
@@ -355,10 +47,18 @@ func loadSite(t *testing.T, l *lab.Lab) *site.Site {
 	return s
 }
 
-// runOn runs a command line in this process, and returns its exit code, stdout and stderr.
-func runOn(l *lab.Lab, args ...string) (code int, out, said string) {
+// runInLab runs a command line in this process, and returns its exit code, stdout and stderr.
+func runInLab(l *lab.Lab, args ...string) (code int, out, errOut string) {
 	var stdout, stderr syncBuffer
 	args = append([]string{"--site", l.SiteFile()}, args...)
 	code = run(context.Background(), args, strings.NewReader(""), &stdout, &stderr, noEnv)
 	return code, stdout.String(), stderr.String()
+}
+
+// requireExit runs a command line, and returns all of its output.
+func requireExit(t *testing.T, l *lab.Lab, want int, args ...string) string {
+	t.Helper()
+	code, stdout, stderr := runInLab(l, args...)
+	require.Equal(t, want, code, "%v\n%s\n%s", args, stdout, stderr)
+	return stdout + stderr
 }

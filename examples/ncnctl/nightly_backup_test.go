@@ -14,18 +14,18 @@ import (
 )
 
 func TestScheduledRebootOfOneNodeDoesNotPreventBackupsOfTheOthers(t *testing.T) {
-	asOperator(t, fakes.CSM16, func(o operator) {
+	onCSMCluster(t, fakes.CSM16, func(o operator) {
 		day := time.Now().UTC().AddDate(0, 0, 3).Format("Mon")
 		window := day + " 01:00-05:00"
-		code, _, said := o.run("reboot", "ncn-w002", "--confirm", "ncn-w002", "--detach", "--window", window)
-		require.Equal(o.t, exitOK, code, said)
+		code, _, stderr := o.run("reboot", "ncn-w002", "--confirm", "ncn-w002", "--detach", "--window", window)
+		require.Equal(o.t, exitOK, code, stderr)
 		reboot := o.newestJob().ID
 		o.expectNoChange(exitDeferred, "step backup --all --role worker --dry-run")
 
-		_, said = o.expect(exitDeferred, "--quiet step backup --all --role worker")
+		_, stderr = o.expect(exitDeferred, "--quiet step backup --all --role worker")
 
-		require.Contains(o.t, said, "ncn-w002")
-		require.Contains(o.t, said, reboot)
+		require.Contains(o.t, stderr, "ncn-w002")
+		require.Contains(o.t, stderr, reboot)
 		for _, node := range []string{"ncn-w001", "ncn-w003"} {
 			_, err := o.site.FindBackup(o.t.Context(), node)
 			require.NoError(o.t, err)
@@ -37,7 +37,7 @@ func TestScheduledRebootOfOneNodeDoesNotPreventBackupsOfTheOthers(t *testing.T) 
 }
 
 func TestBackupOfAllNodesFinishesAnInterruptedBackupOfOne(t *testing.T) {
-	asOperator(t, fakes.CSM16, func(o operator) {
+	onCSMCluster(t, fakes.CSM16, func(o operator) {
 		ctx, crash := context.WithCancel(o.t.Context())
 		defer crash()
 		jobs := o.newServer().With(lifecycle.WithObserver(func(e lifecycle.Event) {

@@ -15,20 +15,24 @@ import (
 )
 
 func TestOnlyAHealthyNodeIsReady(t *testing.T) {
-	for want, change := range map[string]func(*ncn.NodeState){
+	tests := map[string]func(*ncn.NodeState){
 		"ready":           func(*ncn.NodeState) {},
-		"reachable":       func(n *ncn.NodeState) { n.Kubernetes = "" },
-		"armed":           func(n *ncn.NodeState) { n.Armed = true },
-		"no-ssh":          func(n *ncn.NodeState) { n.Reachability = ncn.NodeAlive },
-		"reported-off":    func(n *ncn.NodeState) { n.Power = power.Off },
-		"locked":          func(n *ncn.NodeState) { n.Lock = &ncn.MaintenanceLock{State: ncn.LockFailed} },
-		"unknown":         func(n *ncn.NodeState) { n.Errors = map[string]string{"installer": "timed out"} },
-		"needs-attention": func(n *ncn.NodeState) { n.Problems = []ncn.Problem{{Repair: ncn.OpDisarm}} },
-		"wiped, cordoned": func(n *ncn.NodeState) { n.System, n.Kubernetes = ncn.SystemWiped, "cordoned" },
-	} {
-		n := ncn.NodeState{Reachability: ncn.NodeReachable, Power: power.On, Kubernetes: "ready"}
-		change(&n)
-		require.Equal(t, want, formatNodeStatus(n))
+		"reachable":       func(state *ncn.NodeState) { state.Kubernetes = "" },
+		"armed":           func(state *ncn.NodeState) { state.Armed = true },
+		"no-ssh":          func(state *ncn.NodeState) { state.Reachability = ncn.NodeAlive },
+		"reported-off":    func(state *ncn.NodeState) { state.Power = power.Off },
+		"locked":          func(state *ncn.NodeState) { state.Lock = &ncn.MaintenanceLock{State: ncn.LockFailed} },
+		"unknown":         func(state *ncn.NodeState) { state.Errors = map[string]string{"installer": "timed out"} },
+		"needs-attention": func(state *ncn.NodeState) { state.Problems = []ncn.Problem{{Repair: ncn.OpDisarm}} },
+		"wiped, cordoned": func(state *ncn.NodeState) { state.System, state.Kubernetes = ncn.SystemWiped, "cordoned" },
+	}
+	for want, change := range tests {
+		t.Run(want, func(t *testing.T) {
+			state := ncn.NodeState{Reachability: ncn.NodeReachable, Power: power.On, Kubernetes: "ready"}
+			change(&state)
+
+			require.Equal(t, want, formatNodeStatus(state))
+		})
 	}
 }
 
@@ -36,6 +40,7 @@ func TestShortImagesStayDistinct(t *testing.T) {
 	const uuid = "boot-images/c0ffee00-0000-4000-8000-000000000002"
 	require.Equal(t, []string{"k8s/0.1.109", "debian/12", "", "c0ffee..0002", "c0ffee..0002"},
 		shortenImages([]string{"ncn-images/k8s/0.1.109", "debian/12", "", uuid, uuid}))
+
 	similar := []string{uuid, strings.Replace(uuid, "4000", "4001", 1)}
 	require.Equal(t, similar, shortenImages(similar))
 }
@@ -62,6 +67,7 @@ func TestListingsFitTheTerminal(t *testing.T) {
 		Node: "ncn-s001", State: ncn.LockInterrupted, Job: id, Op: ncn.OpRebuild, Since: since, Heartbeat: since,
 		Actions: []string{"flash-firmware"}, Checks: []string{"validate", "gpu-burn-in"},
 	}})
+
 	for line := range strings.SplitSeq(shown.String(), "\n") {
 		require.LessOrEqual(t, len(line), 80, line)
 	}
@@ -76,33 +82,30 @@ func TestDoctorPrintsASharedReasonOnceAndKeepsItsCommandWhole(t *testing.T) {
 		checks = append(checks,
 			doctorCheck{Name: "ssh", Node: node, Field: "ssh", Status: "denied", Reason: "run `" + command + "`"})
 	}
+
 	var shown strings.Builder
 	(&app{stdout: newTerminal(&shown, 80, 24)}).printCheckReasons(checks)
+
 	require.Equal(t, 1, strings.Count(shown.String(), " "+command+"\n"))
 	require.Contains(t, shown.String(), "worker1, worker2")
 }
 
 func TestHealthyNodeWithABrokenBMCIsListedAsReady(t *testing.T) {
 	onCluster(t, sixNodes, func(o operator) {
-		o.OnCall(func(c fakes.Call) error {
-			if c.Op == fakes.PowerState {
-				return lifecycle.Denied.Errorf("injected")
-			}
-			return nil
-		}, nil)
+		o.failCalls(fakes.PowerState, lifecycle.Denied.Errorf("injected"))
 
-		out, _ := o.expect(exitOK, "nodes worker1")
+		stdout, _ := o.expect(exitOK, "nodes worker1")
 
-		require.Regexp(o.t, `worker1 +worker +ready\n`, out)
-		require.Contains(o.t, out, "BMC")
+		require.Regexp(o.t, `worker1 +worker +ready\n`, stdout)
+		require.Contains(o.t, stdout, "BMC")
 	})
 }
 
 func TestNodesCanBeListedByLabel(t *testing.T) {
 	onCluster(t, sixNodes, func(o operator) {
-		out, _ := o.expect(exitOK, "nodes -l kubernetes.io/hostname=worker2")
+		stdout, _ := o.expect(exitOK, "nodes -l kubernetes.io/hostname=worker2")
 
-		require.Contains(o.t, out, "worker2")
-		require.NotContains(o.t, out, "worker1")
+		require.Contains(o.t, stdout, "worker2")
+		require.NotContains(o.t, stdout, "worker1")
 	})
 }

@@ -15,11 +15,12 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// interruptLastMonth leaves the job of a command as a crash after the step did a month ago.
+// interruptLastMonth creates the job "old" for a command, as if its process had crashed after the
+// given step a month ago.
 func interruptLastMonth(t *testing.T, l *lab.Lab, step string, args ...string) {
 	jobs := loadSite(t, l).Jobs()
-	code, id, said := runOn(l, append(args, "--detach")...)
-	require.Equal(t, exitOK, code, said)
+	code, id, stderr := runInLab(l, append(args, "--detach")...)
+	require.Equal(t, exitOK, code, stderr)
 	id = strings.TrimSpace(id)
 	status, err := jobs.Get(t.Context(), id)
 	require.NoError(t, err)
@@ -45,12 +46,13 @@ func TestRebootDoesNotJoinLastMonthsJob(t *testing.T) {
 	interruptLastMonth(t, l, "uncordon", reboot...)
 	old := l.Cluster().Machine("ncn-w001").BootID()
 
-	code, _, said := runOn(l, reboot...)
+	code, _, stderr := runInLab(l, reboot...)
 
-	require.Equal(t, exitLocked, code, said)
+	require.Equal(t, exitLocked, code, stderr)
+
 	for _, command := range [][]string{{"continue", "old"}, reboot} {
-		code, _, said = runOn(l, command...)
-		require.Equal(t, exitOK, code, said)
+		code, _, stderr = runInLab(l, command...)
+		require.Equal(t, exitOK, code, stderr)
 	}
 	require.NotEqual(t, old, l.Cluster().Machine("ncn-w001").BootID())
 }
@@ -63,9 +65,9 @@ func TestBackupFinishesLastMonthsJobAndMakesNewBackups(t *testing.T) {
 	old, err := site.FindBackup(t.Context(), "ncn-w001")
 	require.NoError(t, err)
 
-	code, _, said := runOn(l, backUp...)
+	code, _, stderr := runInLab(l, backUp...)
 
-	require.Equal(t, exitOK, code, said)
+	require.Equal(t, exitOK, code, stderr)
 	newest, err := site.FindBackup(t.Context(), "ncn-w001")
 	require.NoError(t, err)
 	require.NotEqual(t, old, newest)

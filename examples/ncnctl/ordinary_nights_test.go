@@ -20,21 +20,24 @@ func (o operator) passNight(command string) {
 	time.Sleep(time.Until(began.Add(24 * time.Hour)))
 }
 
-// One worker that cannot be rebooted is reported, and keeps no security update from the others.
+// One worker that cannot be rebooted does not delay security updates on the others.
 func TestNightlyGoesOnBesideOneTroubledWorker(t *testing.T) {
-	for name, trouble := range map[string]func(operator){
+	tests := map[string]func(operator){
 		"dead": func(o operator) { o.Machine("ncn-w001").PowerOff() },
 		"pod without a controller": func(o operator) {
 			o.Kubernetes().AddPod(kube.Pod{Meta: kube.Meta{Name: "debug"}, Node: "ncn-w001"})
 		},
 		"budget that allows nothing": func(o operator) { o.addWebPods(1, kube.PodDisruptionBudget{MinAvailable: "1"}) },
-	} {
+	}
+	for name, trouble := range tests {
 		t.Run(name, func(t *testing.T) {
 			onPlainCluster(t, ordinaryCluster, func(o operator) {
 				o.requestReboots("ncn-w001", "ncn-w005", "ncn-w006")
 				trouble(o)
 				time.Sleep(24 * time.Hour)
+
 				o.passNight(nightly + " --max-unavailable 2")
+
 				require.Equal(o.t, []string{"ncn-w005", "ncn-w006"}, o.listRebooted())
 			})
 		})
@@ -48,20 +51,25 @@ func TestNightlyTriesABlockedDrainAgain(t *testing.T) {
 		o.requestReboots("ncn-w001")
 		o.addWebPods(1, kube.PodDisruptionBudget{MinAvailable: "1"})
 		o.passNight(nightly)
+
 		o.Kubernetes().RemoveBudget("default", "web")
 		o.passNight(nightly)
+
 		require.Equal(o.t, []string{"ncn-w001"}, o.listRebooted())
 	})
 }
 
-// A script that reads "Nothing was changed" must be able to believe it.
+// The timer runs on a node that it cannot reboot. After rebooting others, it must not print
+// "Nothing was changed".
 func TestNightlyOnANodeAdmitsItsReboots(t *testing.T) {
 	onPlainCluster(t, ordinaryCluster, func(o operator) {
 		o.site.LocalNode = "ncn-m001"
 		o.requestReboots("ncn-m001", "ncn-w005")
-		code, _, said := o.run(strings.Fields(nightly + " --quiet")...)
+
+		code, _, stderr := o.run(strings.Fields(nightly + " --quiet")...)
+
 		require.Contains(o.t, o.listRebooted(), "ncn-w005")
-		require.NotContains(o.t, said, nothingChanged)
+		require.NotContains(o.t, stderr, nothingChanged)
 		require.NotEqual(o.t, exitRefused, code)
 	})
 }
@@ -74,13 +82,15 @@ func TestNightlyGoesOnAfterALostNodeWasSkipped(t *testing.T) {
 		time.AfterFunc(time.Minute, o.Machine("ncn-w001").PowerOff)
 		o.passNight(nightly)
 		o.Kubernetes().RemoveNode("ncn-w001")
+
 		id := o.listJobs()[0].ID
-		o.runCommand("skip " + id + " ncn-w001 --reason retired")
+		o.runConfirmed("skip " + id + " ncn-w001 --reason retired")
 		o.requestReboots("ncn-w006")
 		for range 3 {
-			o.runCommand("continue " + id + " --detach")
+			o.runConfirmed("continue " + id + " --detach")
 			o.passNight(nightly)
 		}
+
 		require.Contains(o.t, o.listRebooted(), "ncn-w006")
 	})
 }

@@ -11,24 +11,31 @@ import (
 )
 
 func TestWindow(t *testing.T) {
-	for text, want := range map[string]rollout.Window{
+	tests := map[string]rollout.Window{
 		"22:00-05:00":               {Start: "22:00", End: "05:00"},
 		"22:00-05:00 Europe/Zurich": {Start: "22:00", End: "05:00", Location: "Europe/Zurich"},
 		"Mon-Wed 22:00-05:00":       {Start: "22:00", End: "05:00", Days: []time.Weekday{1, 2, 3}},
 		"Fri-Sun,Wed 01:00-02:00 Europe/Rome": {
 			Start: "01:00", End: "02:00", Days: []time.Weekday{5, 6, 0, 3}, Location: "Europe/Rome",
 		},
-	} {
-		var w windowFlag
-		require.NoError(t, w.UnmarshalText([]byte(text)), text)
-		require.Equal(t, want, w.Window, text)
 	}
-	for _, text := range []string{
+	for text, want := range tests {
+		t.Run(text, func(t *testing.T) {
+			var w windowFlag
+			require.NoError(t, w.UnmarshalText([]byte(text)), text)
+			require.Equal(t, want, w.Window, text)
+		})
+	}
+
+	invalid := []string{
 		"", "tonight", "Mon", "Mo 22:00-05:00", "Mon- 22:00-05:00", "22:00", "22:00-05:00 UTC more",
 		"Mon Tue 22:00-05:00",
-	} {
-		var w windowFlag
-		require.Error(t, w.UnmarshalText([]byte(text)), text)
+	}
+	for _, text := range invalid {
+		t.Run("rejects "+text, func(t *testing.T) {
+			var w windowFlag
+			require.Error(t, w.UnmarshalText([]byte(text)), text)
+		})
 	}
 }
 
@@ -38,10 +45,14 @@ func FuzzWindow(f *testing.F) {
 	f.Add("22:00-05:00")
 	f.Fuzz(func(t *testing.T, text string) {
 		var w, again windowFlag
-		if w.UnmarshalText([]byte(text)) != nil ||
-			(rollout.Policy{Windows: []rollout.Window{w.Window}}).Check() != nil {
+		if err := w.UnmarshalText([]byte(text)); err != nil {
 			return
 		}
+		policy := rollout.Policy{Windows: []rollout.Window{w.Window}}
+		if err := policy.Check(); err != nil {
+			return
+		}
+
 		require.NoError(t, again.UnmarshalText([]byte(formatWindow(w.Window))))
 		require.Equal(t, w, again)
 	})
@@ -52,6 +63,7 @@ func TestPolicyFlags(t *testing.T) {
 		"--wave", "2",
 		"--soak", "10m", "--failure-budget", "3,10%", "--not-before", "2030-01-31T18:00:00Z",
 		"--window", "Mon,Tue 22:00-05:00 Europe/Zurich").Reboot.Policy.toPolicy()
+
 	require.Equal(t, rollout.Policy{
 		MaxConcurrent: 4, MaxUnavailable: rollout.IntOrPercent{Percent: 25}, Canary: 1,
 		Waves:  rollout.Waves{Size: rollout.IntOrPercent{Count: 2}, Soak: lifecycle.Duration(10 * time.Minute)},
@@ -61,5 +73,6 @@ func TestPolicyFlags(t *testing.T) {
 		},
 		NotBefore: time.Date(2030, 1, 31, 18, 0, 0, 0, time.UTC),
 	}, got)
+
 	require.Zero(t, parseArgs(t, "reboot", "--all").Reboot.Policy.toPolicy())
 }

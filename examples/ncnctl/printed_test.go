@@ -22,9 +22,11 @@ func parseAdvice(output string) printedAdvice {
 	lines := strings.Split(strings.TrimSuffix(output, "\n"), "\n")
 	var block *[]string // the commands below the current heading
 	var remark string
+
 	for i, line := range lines {
 		precedesCommand := i+1 < len(lines) && isCommandLine(lines[i+1])
 		isHeading := precedesCommand && strings.HasSuffix(line, ":") && !strings.HasPrefix(line, " ")
+
 		switch {
 		case strings.HasPrefix(line, "Hint: "):
 			p.hints = append(p.hints, strings.TrimPrefix(line, "Hint: "))
@@ -40,9 +42,11 @@ func parseAdvice(output string) printedAdvice {
 		case block != nil && isCommandLine(line):
 			command := strings.TrimPrefix(strings.TrimSpace(line), "ncnctl ")
 			*block = append(*block, command)
-			p.remarks[command], remark = remark, ""
+			p.remarks[command] = remark
+			remark = ""
 		default:
-			p.otherLines, block = append(p.otherLines, line), nil
+			p.otherLines = append(p.otherLines, line)
+			block = nil
 		}
 	}
 	return p
@@ -87,6 +91,7 @@ func parseFailure(t *testing.T, output string) printedFailure {
 	t.Helper()
 	parts := strings.Split("\n"+output, "\nError: ")
 	require.Len(t, parts, 2, output)
+
 	cause, rest, _ := strings.Cut(parts[1], "\n\n")
 	f := printedFailure{cause: cause, printedAdvice: parseAdvice(rest)}
 	if rest != "" && len(f.otherLines) > 0 {

@@ -18,8 +18,9 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-// replay shows the events of a job on worker1, and calls test with a function that sends one.
-func replay(t *testing.T, setUp func(*app, *screen), test func(t *testing.T, s *screen, send func(lifecycle.Event))) {
+// withDisplay starts the progress display for a job on worker1. The test sends it events, and
+// inspects the screen.
+func withDisplay(t *testing.T, setUp func(*app, *screen), test func(t *testing.T, s *screen, send func(lifecycle.Event))) {
 	synctest.Test(t, func(t *testing.T) {
 		s := new(screen)
 		a := newApp(globalFlags{}, nil, strings.NewReader(""), io.Discard, s, noEnv)
@@ -28,8 +29,12 @@ func replay(t *testing.T, setUp func(*app, *screen), test func(t *testing.T, s *
 		defer display.close()
 		display.heading = "Rebooting worker1"
 		display.handleEvent(lifecycle.Event{Type: lifecycle.EventJob, Job: "j", Total: 1, Time: time.Now()})
+
 		test(t, s, func(e lifecycle.Event) {
-			e.Job, e.Run, e.Node, e.Time = "j", "j-worker1", "worker1", time.Now()
+			e.Job = "j"
+			e.Run = "j-worker1"
+			e.Node = "worker1"
+			e.Time = time.Now()
 			display.handleEvent(e)
 		})
 	})
@@ -41,8 +46,10 @@ func onScreen(a *app, s *screen)    { s.attach(a) }
 func inServer(a *app, _ *screen)    { a.name = "serve" }
 
 func TestLogLimitsLinesAboutAWait(t *testing.T) {
-	replay(t, inPipe, func(t *testing.T, s *screen, send func(lifecycle.Event)) {
+	withDisplay(t, inPipe, func(t *testing.T, s *screen, send func(lifecycle.Event)) {
 		send(lifecycle.Event{Type: lifecycle.EventStep, Step: "nexus-images"})
+
+		// The message changes constantly for a minute.
 		for i := range 1000 {
 			send(lifecycle.Event{Type: lifecycle.EventWait, Step: "nexus-images", Detail: strings.Repeat("i", i%2+1)})
 			time.Sleep(60 * time.Millisecond)
@@ -63,7 +70,7 @@ func TestLogLimitsLinesAboutAWait(t *testing.T) {
 }
 
 func TestQuietReportsOnlyLongWaits(t *testing.T) {
-	replay(t, inQuietPipe, func(t *testing.T, s *screen, send func(lifecycle.Event)) {
+	withDisplay(t, inQuietPipe, func(t *testing.T, s *screen, send func(lifecycle.Event)) {
 		send(lifecycle.Event{Type: lifecycle.EventStep, Step: "drain"})
 		send(lifecycle.Event{Type: lifecycle.EventWait, Step: "drain", Detail: "a pod"})
 		time.Sleep(logLongWaitAfter - time.Second)
@@ -77,34 +84,41 @@ func TestQuietReportsOnlyLongWaits(t *testing.T) {
 }
 
 func TestFailureIsShownDuringALongCleanup(t *testing.T) {
-	for _, setUp := range []func(*app, *screen){inPipe, inQuietPipe, onScreen} {
-		replay(t, setUp, func(t *testing.T, s *screen, send func(lifecycle.Event)) {
-			send(lifecycle.Event{
-				Type: lifecycle.EventResult, Step: "flash", Outcome: lifecycle.OutcomeFailed, Detail: "no power",
+	for name, setUp := range map[string]func(*app, *screen){"pipe": inPipe, "quiet": inQuietPipe, "screen": onScreen} {
+		t.Run(name, func(t *testing.T) {
+			withDisplay(t, setUp, func(t *testing.T, s *screen, send func(lifecycle.Event)) {
+				send(lifecycle.Event{
+					Type: lifecycle.EventResult, Step: "flash", Outcome: lifecycle.OutcomeFailed, Detail: "no power",
+				})
+				send(lifecycle.Event{Type: lifecycle.EventStep, Step: "tidy"})
+				time.Sleep(time.Hour)
+
+				require.Equal(t, 1, strings.Count(s.text(), "flash: no power"))
 			})
-			send(lifecycle.Event{Type: lifecycle.EventStep, Step: "tidy"})
-			time.Sleep(time.Hour)
-			require.Equal(t, 1, strings.Count(s.text(), "flash: no power"))
 		})
 	}
 }
 
 func TestServerLogsTheCauseOfAFailure(t *testing.T) {
-	replay(t, inServer, func(t *testing.T, s *screen, send func(lifecycle.Event)) {
+	withDisplay(t, inServer, func(t *testing.T, s *screen, send func(lifecycle.Event)) {
 		send(lifecycle.Event{Type: lifecycle.EventHostEnd, Outcome: lifecycle.OutcomeFailed, Detail: "no power"})
 		time.Sleep(time.Hour)
+
 		require.Equal(t, 1, strings.Count(s.String(), "no power"))
 	})
 }
 
 func TestWarningsAreShownAndSanitized(t *testing.T) {
-	for _, setUp := range []func(*app, *screen){inPipe, onScreen} {
-		replay(t, setUp, func(t *testing.T, s *screen, send func(lifecycle.Event)) {
-			send(lifecycle.Event{
-				Type: lifecycle.EventResult, Step: "bmc-cleanup", Outcome: lifecycle.OutcomeDone, Warning: true,
-				Detail: "the override\x1b[2J remains",
+	for name, setUp := range map[string]func(*app, *screen){"pipe": inPipe, "screen": onScreen} {
+		t.Run(name, func(t *testing.T) {
+			withDisplay(t, setUp, func(t *testing.T, s *screen, send func(lifecycle.Event)) {
+				send(lifecycle.Event{
+					Type: lifecycle.EventResult, Step: "bmc-cleanup", Outcome: lifecycle.OutcomeDone, Warning: true,
+					Detail: "the override\x1b[2J remains",
+				})
+
+				require.Contains(t, s.text(), "the override\uFFFD[2J remains")
 			})
-			require.Contains(t, s.text(), "the override\uFFFD[2J remains")
 		})
 	}
 }
@@ -112,12 +126,12 @@ func TestWarningsAreShownAndSanitized(t *testing.T) {
 func TestTwoRebootsMakeAShortLog(t *testing.T) {
 	atTerminal(t, func(o operator) {
 		const command = "reboot worker1 worker2 --confirm lab:2"
-		_, said := o.expect(exitOK, command)
-		require.Less(o.t, strings.Count(said, "\n"), 40)
-		require.NotContains(o.t, said, "untaint")
+		_, stderr := o.expect(exitOK, command)
+		require.Less(o.t, strings.Count(stderr, "\n"), 40)
+		require.NotContains(o.t, stderr, "untaint")
 
-		_, said = o.expect(exitOK, command+" --verbose")
-		require.Contains(o.t, said, "untaint")
+		_, stderr = o.expect(exitOK, command+" --verbose")
+		require.Contains(o.t, stderr, "untaint")
 	})
 }
 
@@ -129,6 +143,7 @@ func TestEveryPhaseBeginsAtARealStep(t *testing.T) {
 		require.NoError(t, err)
 		known = append(known, text...)
 	}
+
 	for _, id := range slices.AppendSeq(slices.Concat(cleanupSteps, armingSteps), maps.Keys(phaseTitles)) {
 		require.True(t, regexp.MustCompile(`\t(finally )?`+id+` |= "`+id+`"`).Match(known), id)
 	}
@@ -139,16 +154,19 @@ func TestPhasesOfActionsAndUnknownSteps(t *testing.T) {
 	for id := range strings.FieldsSeq("drain taint action-bios/copy action-bios/flash check-own networking unlock") {
 		steps = append(steps, stepProgress{id: id})
 	}
+
 	var titles []string
 	for _, p := range groupIntoPhases(steps, phaseTitles) {
 		titles = append(titles, p.title)
 	}
+
 	require.Equal(t, []string{"Drain", "Action bios", "Checks", "networking", "Cleanup"}, titles)
 }
 
 // A job can get more hosts between two polls of a watch.
 func TestWatchReportsEachNodeOnce(t *testing.T) {
 	first, second := job.HostStatus{Name: "a", State: job.HostDone}, job.HostStatus{Name: "b", State: job.HostDone}
+
 	var ended []string
 	var before job.Status
 	for _, hosts := range [][]job.HostStatus{{first}, {second, first}, {second, first}} {
@@ -160,36 +178,42 @@ func TestWatchReportsEachNodeOnce(t *testing.T) {
 		}
 		before = now
 	}
+
 	require.Equal(t, []string{"a", "b"}, ended)
 }
 
 func TestTableShowsAFailureWhileTheNodeCleansUp(t *testing.T) {
-	h := job.HostStatus{
+	host := job.HostStatus{
 		Name: "worker1", State: job.HostRunning, FailedStep: "flash", Message: "flash: no power",
 	}
-	require.Contains(t, describeHostProgress(h), h.Message)
+
+	require.Contains(t, describeHostProgress(host), host.Message)
 }
 
 func TestOnlyAStoppedRebuildMayLeaveItsNodeArmed(t *testing.T) {
 	for command, mayBeArmed := range map[string]bool{"reboot": false, "rebuild": true} {
-		atTerminal(t, func(o operator) {
-			o.expect(exitFailed, command+" worker1 --confirm worker1 --timeout 90s")
-			status, err := job.New(o.site.Journal).Get(o.t.Context(), o.newestJob().ID, job.WithSteps)
-			require.NoError(o.t, err)
+		t.Run(command, func(t *testing.T) {
+			atTerminal(t, func(o operator) {
+				o.expect(exitFailed, command+" worker1 --confirm worker1 --timeout 90s")
+				status, err := job.New(o.site.Journal).Get(o.t.Context(), o.newestJob().ID, job.WithSteps)
+				require.NoError(o.t, err)
 
-			var said strings.Builder
-			newApp(globalFlags{}, nil, nil, io.Discard, &said, noEnv).printStatesOfRunningHosts(status)
-			require.Contains(o.t, said.String(), "UNFINISHED")
-			require.Equal(o.t, mayBeArmed, strings.Contains(said.String(), "armed"))
+				var stderr strings.Builder
+				newApp(globalFlags{}, nil, nil, io.Discard, &stderr, noEnv).printStatesOfRunningHosts(status)
+
+				require.Contains(o.t, stderr.String(), "UNFINISHED")
+				require.Equal(o.t, mayBeArmed, strings.Contains(stderr.String(), "armed"))
+			})
 		})
 	}
 }
 
 func TestRetriedNodeIsNotSaidToBeUntouched(t *testing.T) {
-	h := job.HostStatus{Attempts: 1, Steps: []journal.StepStatus{{ID: "wipe", Disrupts: true}}}
-	require.True(t, endedBeforeDisruption(h))
-	h.Attempts = 2 // a retry clears the result of the step that failed
-	require.False(t, endedBeforeDisruption(h))
+	host := job.HostStatus{Attempts: 1, Steps: []journal.StepStatus{{ID: "wipe", Disrupts: true}}}
+	require.True(t, endedBeforeDisruption(host))
+
+	host.Attempts = 2 // a retry clears the result of the step that failed
+	require.False(t, endedBeforeDisruption(host))
 }
 
 func BenchmarkChecklistOfManyNodes(b *testing.B) {
@@ -198,6 +222,7 @@ func BenchmarkChecklistOfManyNodes(b *testing.B) {
 		j.nodes = append(j.nodes, &nodeProgress{name: "cn", steps: []stepProgress{{id: "drain"}}})
 	}
 	view := checklistView{out: &console{w: io.Discard}}
+
 	for b.Loop() {
 		view.refresh([]*jobProgress{j}, time.Now())
 	}

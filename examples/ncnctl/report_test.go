@@ -15,7 +15,7 @@ import (
 
 func TestPromptNamesTheDeadNodeThatWillBlockTheJob(t *testing.T) {
 	onPlainCluster(t, sixNodes, func(o operator) {
-		o.kill("worker2")
+		o.turnOff("worker2")
 
 		s := o.watchScreen(exitRefused, "reboot worker1 worker3", "no")
 
@@ -32,11 +32,12 @@ func TestDryRunOfAMasterRebuildMentionsEtcd(t *testing.T) {
 }
 
 func TestWorkThatWasNotDoneGetsNoCheckMark(t *testing.T) {
-	for command, row := range map[string]string{
+	tests := map[string]string{
 		"reboot worker1 --no-drain": "✓ Drain",
 		"power on worker1":          "✓ Power on",
 		"unlock worker1":            "✓ Return to service",
-	} {
+	}
+	for command, row := range tests {
 		t.Run(command, func(t *testing.T) {
 			atTerminal(t, func(o operator) {
 				progress := o.watchScreen(exitOK, command, "worker1")
@@ -53,7 +54,7 @@ func TestUnreachableNodeGetsNoCheckMarkForItsBackup(t *testing.T) {
 	atTerminal(t, func(o operator) {
 		systemDisk, _ := o.diskIDs("worker1")
 		o.expect(exitOK, "step backup worker1")
-		o.kill("worker1")
+		o.turnOff("worker1")
 
 		s := o.watchScreen(exitOK, "rebuild worker1 --unreachable worker1 --disk "+systemDisk, "worker1")
 
@@ -63,14 +64,15 @@ func TestUnreachableNodeGetsNoCheckMarkForItsBackup(t *testing.T) {
 }
 
 func TestQuietCommandPrintsNothingOnSuccess(t *testing.T) {
-	for _, command := range []string{
+	commands := []string{
 		"step backup --all", "step backup worker1", "unattended reboot --all", "reboot --all --if reboot-required",
-	} {
+	}
+	for _, command := range commands {
 		t.Run(command, func(t *testing.T) {
 			onCluster(t, sixNodes, func(o operator) {
-				out, said := o.expect(exitOK, "--quiet "+command)
+				stdout, stderr := o.expect(exitOK, "--quiet "+command)
 
-				require.Empty(o.t, out+said)
+				require.Empty(o.t, stdout+stderr)
 			})
 		})
 	}
@@ -84,11 +86,11 @@ func TestNightlyFailureNamesItsCauseOnce(t *testing.T) {
 		fail := func(context.Context, ncn.Task) error { return errors.New("MARKER") }
 		o.site.Checks = []ncn.Check{{Name: "driver", Before: ncn.Return, Run: fail}}
 
-		out, said := o.expect(exitFailed, "unattended reboot --all --max-unavailable 2 --canary 1")
+		stdout, stderr := o.expect(exitFailed, "unattended reboot --all --max-unavailable 2 --canary 1")
 
-		require.Equal(o.t, 1, strings.Count(out+said, "Error:"))
-		require.NotContains(o.t, out, "MARKER")
-		require.NotContains(o.t, out+said, "worker9", "untouched nodes are only counted")
+		require.Equal(o.t, 1, strings.Count(stdout+stderr, "Error:"))
+		require.NotContains(o.t, stdout, "MARKER")
+		require.NotContains(o.t, stdout+stderr, "worker9", "untouched nodes are only counted")
 	})
 }
 

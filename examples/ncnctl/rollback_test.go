@@ -7,16 +7,17 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/job"
 )
 
 // upgradeInServer submits an upgrade of three nodes to a server. It returns the job's ID when the
 // second node begins the step, or, if step is empty, while the first node is soaking.
 func (o operator) upgradeInServer(nodes [3]string, step string) string {
 	all := nodes[0] + " " + nodes[1] + " " + nodes[2]
-	o.requireCode(exitOK, "rebuild "+nodes[0]+" "+nodes[1]) // the first system does not name its image
-	o.requireCode(exitOK, "upgrade "+all+" --image debian:13 --canary 1 --soak 2h --detach")
-	id, reached, ended := o.newestJob().ID, make(chan struct{}), make(chan struct{})
+	o.expectConfirmed(exitOK, "rebuild "+nodes[0]+" "+nodes[1]) // the first system does not name its image
+	o.expectConfirmed(exitOK, "upgrade "+all+" --image debian:13 --canary 1 --soak 2h --detach")
+	id := o.newestJob().ID
+
+	reached, ended := make(chan struct{}), make(chan struct{})
 	observe := lifecycle.WithObserver(func(e lifecycle.Event) {
 		isSoaking := e.Type == lifecycle.EventHostEnd && e.Node == nodes[0] && step == ""
 		isAtStep := e.Type == lifecycle.EventStep && e.Node == nodes[1] && e.Step == step
@@ -29,38 +30,36 @@ func (o operator) upgradeInServer(nodes [3]string, step string) string {
 		_ = o.newServer().With(observe).Execute(o.t.Context(), id) // ends with the test
 	}()
 	o.t.Cleanup(func() { <-ended })
+
 	<-reached
 	return id
 }
 
-func (o operator) getJob(id string) job.Status {
-	status, err := o.newServer().Get(o.t.Context(), id)
-	require.NoError(o.t, err)
-	return status
-}
-
 func TestRollbackOfACanaryPausesTheUpgradeAndOffersToCancelIt(t *testing.T) {
-	onKubeadmSite(t, true, func(o operator) {
-		id := o.upgradeInServer([3]string{"worker1", "worker2", "worker3"}, "")
-		out, _ := o.expect(exitOK, "rollback worker1 --dry-run")
-		require.Contains(o.t, out, id)
+	onKubeadmCluster(t, withBMCs, func(o operator) {
+		const duringSoak = ""
+		id := o.upgradeInServer([3]string{"worker1", "worker2", "worker3"}, duringSoak)
+
+		stdout, _ := o.expect(exitOK, "rollback worker1 --dry-run")
+		require.Contains(o.t, stdout, id)
 		require.Contains(o.t, o.answer("no", exitRefused, "rollback worker1"), id)
 		require.Empty(o.t, o.getJob(id).Paused, "neither a dry run nor a declined prompt pauses the upgrade")
 
-		next := o.requireCode(exitOK, "rollback worker1 --confirm worker1")
+		next := o.expectConfirmed(exitOK, "rollback worker1 --confirm worker1")
 		time.Sleep(3 * time.Hour)
 
 		require.Equal(o.t, "debian/12", o.runningImage("worker1"))
 		require.Equal(o.t, "debian/12", o.runningImage("worker2"))
 		require.Contains(o.t, next, "continue "+id)
-		o.requireCode(exitOK, o.findLine(next, "cancel "+id))
+
+		o.expectConfirmed(exitOK, o.findCommand(next, "cancel "+id))
 		time.Sleep(time.Minute)
 		require.Equal(o.t, lifecycle.StateCanceled, o.getJob(id).State)
 	})
 }
 
 func TestRollbackPausesAnUpgradeThatIsInItsWay(t *testing.T) {
-	for name, tt := range map[string]struct {
+	tests := map[string]struct {
 		nodes   [3]string
 		command string
 		want    int
@@ -72,15 +71,16 @@ func TestRollbackPausesAnUpgradeThatIsInItsWay(t *testing.T) {
 		"the preview has to wait": {
 			[3]string{"master1", "master2", "master3"}, "rollback master1 --confirm master1", exitOK,
 		},
-	} {
+	}
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			onKubeadmSite(t, true, func(o operator) {
+			onKubeadmCluster(t, withBMCs, func(o operator) {
 				id := o.upgradeInServer(tt.nodes, "restore")
 
-				_, said := o.expect(tt.want, tt.command)
+				_, stderr := o.expect(tt.want, tt.command)
 				time.Sleep(3 * time.Hour)
 
-				require.Contains(o.t, said, "cancel "+id)
+				require.Contains(o.t, stderr, "cancel "+id)
 				require.Equal(o.t, 1, o.Machine(tt.nodes[2]).Generation())
 			})
 		})

@@ -20,6 +20,7 @@ func readRolloutGuide(t *testing.T, release fakes.Release) []string {
 	require.NoError(t, err)
 	_, section, _ := strings.Cut(string(text), "### Alongside HPE's rollout guide")
 	section, _, _ = strings.Cut(section, "\n#")
+
 	image, storage := release.NextImages()
 	section = strings.NewReplacer("\\\n", "", "'", "", "eniac", "lab", "NAME", "management-23.11",
 		"MASTER", image.Version, "WORKER", image.Version, "STORAGE", storage.Version).Replace(section)
@@ -29,43 +30,46 @@ func readRolloutGuide(t *testing.T, release fakes.Release) []string {
 func TestRolloutGuideUpgradesEachNodeOnce(t *testing.T) {
 	level.SkipIfQuick(t, "waits for nodes in real time")
 
-	for name, tc := range map[string]struct {
+	tests := map[string]struct {
 		release      fakes.Release
 		namesOwnNode bool
 	}{
-		"as written":                       {fakes.CSM16, false},
-		"the first upgrade names ncn-m001": {fakes.CSM17, true},
-	} {
+		"as written":                       {release: fakes.CSM16},
+		"the first upgrade names ncn-m001": {release: fakes.CSM17, namesOwnNode: true},
+	}
+	for name, tc := range tests {
 		t.Run(name, func(t *testing.T) {
 			l := startLab(t, lab.Config{Release: tc.release, Secured: true, Masters: 3, Workers: 3, Storage: 3})
 			commands := readRolloutGuide(t, tc.release)
 			require.Len(t, commands, 4)
-			first, second, move, resume := commands[0], commands[1]+" --confirm lab:9", commands[2], commands[3]
+			first, second, move, resume := commands[0], commands[1], commands[2], commands[3]
+			second += " --confirm lab:9"
 			expectExit := func(want int, command string) string {
 				t.Helper()
-				code, out, said := runOn(l, strings.Fields(command + " --quiet")[1:]...)
-				require.Equal(t, want, code, "%s\n%s%s", command, out, said)
-				return said
+				code, stdout, stderr := runInLab(l, strings.Fields(command + " --quiet")[1:]...)
+				require.Equal(t, want, code, "%s\n%s%s", command, stdout, stderr)
+				return stderr
 			}
 			t.Setenv("LIFECYCLE_NODE", "ncn-m001")
 
 			if tc.namesOwnNode {
-				expectExit(6, strings.Replace(first, "upgrade", "upgrade ncn-m001", 1)+" --confirm lab:7")
-				expectExit(5, second)
-				expectExit(0, "ncnctl cancel ncn-m001")
+				expectExit(exitPartial, strings.Replace(first, "upgrade", "upgrade ncn-m001", 1)+" --confirm lab:7")
+				expectExit(exitLocked, second)
+				expectExit(exitOK, "ncnctl cancel ncn-m001")
 			} else {
-				expectExit(0, first+" --confirm lab:6")
+				expectExit(exitOK, first+" --confirm lab:6")
 			}
 			require.Equal(t, 1, l.Cluster().Machine("ncn-w002").Generation(), "waits for the canary's check")
-			require.Contains(t, expectExit(6, second), strings.TrimPrefix(move, "ncnctl"))
-			expectExit(0, move)
+
+			require.Contains(t, expectExit(exitPartial, second), strings.TrimPrefix(move, "ncnctl"))
+			expectExit(exitOK, move)
 			require.Empty(t, l.Violations()) // the lab cannot read the moved journal
 
 			node, resume, _ := strings.Cut(strings.TrimPrefix(resume, "ssh -t "), " ")
 			t.Setenv("LIFECYCLE_NODE", node)
-			there := filepath.Join(filepath.Dir(l.SiteFile()), "there")
-			require.NoError(t, copyNodeFiles(l.Cluster().Machine(node), "/var/lib/ncnctl/lab", there))
-			expectExit(0, strings.Replace(resume, "/var/lib/ncnctl/lab", there, 1))
+			movedDir := filepath.Join(filepath.Dir(l.SiteFile()), "there")
+			require.NoError(t, copyNodeFiles(l.Cluster().Machine(node), "/var/lib/ncnctl/lab", movedDir))
+			expectExit(exitOK, strings.Replace(resume, "/var/lib/ncnctl/lab", movedDir, 1))
 
 			for _, n := range l.Nodes() {
 				require.Equal(t, "2 disarmed", formatNodeState(n), n.Name)

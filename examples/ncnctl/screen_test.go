@@ -45,7 +45,7 @@ type echo struct {
 
 func (e echo) Read(p []byte) (int, error) { return io.TeeReader(e.typed, e.screen).Read(p) }
 
-// atTerminal runs a test against a kubeadm cluster whose jobs get predictable IDs.
+// atTerminal runs a test on a kubeadm cluster whose jobs get predictable IDs, for golden screens.
 func atTerminal(t *testing.T, test func(operator)) {
 	onCluster(t, fakes.Layout{Kubeadm: true, Masters: 3, Workers: 3}, func(o operator) {
 		o.site.NewID = func() string { return time.Now().UTC().Format("20060102t150405") + "-1a2b3c4d" }
@@ -55,13 +55,16 @@ func atTerminal(t *testing.T, test func(operator)) {
 
 // start types a command and the answer to its prompt. The channel receives the exit code.
 func (o operator) start(command, answer string) (*screen, <-chan int) {
-	s, exited := new(screen), make(chan int, 1)
+	s := new(screen)
+	exited := make(chan int, 1)
 	fmt.Fprintln(s, "$ ncnctl "+command)
 	withSite := func(a *app) {
 		own := *o.site
 		own.Actor = "alice"
-		a.Actor, a.site = own.Actor, &site.Site{File: site.File{Cluster: "lab"}, NCN: &own, Journal: own.Journal}
+		a.Actor = own.Actor
+		a.site = &site.Site{File: site.File{Cluster: "lab"}, NCN: &own, Journal: own.Journal}
 	}
+
 	keyboard := echo{strings.NewReader(answer + "\n"), s}
 	go func() {
 		exited <- run(o.t.Context(), strings.Fields(command), keyboard, s, s, noEnv, s.attach, withSite)
@@ -69,6 +72,7 @@ func (o operator) start(command, answer string) (*screen, <-chan int) {
 	return s, exited
 }
 
+// watchScreen runs a command on a terminal, checks its exit code, and returns the final screen.
 func (o operator) watchScreen(wantCode int, command, answer string) *screen {
 	o.t.Helper()
 	s, exited := o.start(command, answer)
@@ -79,10 +83,12 @@ func (o operator) watchScreen(wantCode int, command, answer string) *screen {
 // requireGolden compares a screen with testdata/screens/NAME.txt. Every screen must fit 24 rows.
 func requireGolden(t *testing.T, name string, s *screen) {
 	t.Helper()
-	got, file := strings.Join(s.rows(), "\n")+"\n", filepath.Join("testdata", "screens", name+".txt")
+	got := strings.Join(s.rows(), "\n") + "\n"
+	file := filepath.Join("testdata", "screens", name+".txt")
 	if *update {
 		require.NoError(t, os.WriteFile(file, []byte(got), 0o600))
 	}
+
 	want, err := os.ReadFile(file)
 	require.NoError(t, err)
 	require.Equal(t, string(want), got, "to accept the change, run this test with -update")
@@ -117,6 +123,7 @@ func TestScreenOfABlockedDrain(t *testing.T) {
 	const cause = "PodDisruptionBudget kube-system/dns"
 	atTerminal(t, func(o operator) {
 		node := o.blockDNSEvictions()
+
 		s, exited := o.start("reboot "+node, node)
 		time.Sleep(2*time.Minute + refreshInterval/2)
 		requireGolden(o.t, "drain-waiting", s)
@@ -138,6 +145,7 @@ func TestScreenOfARebuild(t *testing.T) {
 
 		s, exited := o.start("rebuild worker2 --image debian/13", "worker2")
 		require.Equal(o.t, exitOK, <-exited)
+
 		prompt, _, _ := strings.Cut(s.String(), "Rebuilding")
 		s = new(screen)
 		fmt.Fprint(s, prompt)
@@ -149,7 +157,9 @@ func TestScreenOfAFailedUpgrade(t *testing.T) {
 	atTerminal(t, func(o operator) {
 		o.watchScreen(exitOK, "rebuild worker1", "worker1") // records the image to roll back to
 		o.BreakBootImage("debian/14")
+
 		s := o.watchScreen(exitFailed, "upgrade worker1 --image debian/14", "worker1")
+
 		_, afterPrompt, _ := strings.Cut(s.String(), "Upgrading")
 		s = new(screen)
 		fmt.Fprint(s, "Upgrading"+afterPrompt)
@@ -164,7 +174,9 @@ func TestScreenOfAFailedUpgrade(t *testing.T) {
 func TestScreenOfSeveralNodes(t *testing.T) {
 	atTerminal(t, func(o operator) {
 		o.breakBMC("worker2")
+
 		s := o.watchScreen(exitPartial, "reboot --all --role worker --confirm lab:3", "")
+
 		requireGolden(o.t, "reboot-several", s)
 		require.Equal(o.t, 1, strings.Count(s.text(), "injected"))
 	})
@@ -180,15 +192,20 @@ func TestWatchUsesTheSameDisplay(t *testing.T) {
 		}
 		return rows
 	}
+
 	for _, nodes := range []string{"worker1", "worker1 worker2"} {
-		atTerminal(t, func(o operator) {
-			o.breakBMC("worker2")
-			running, exited := o.start("reboot "+nodes, strings.ReplaceAll(nodes, " ", ","))
-			time.Sleep(time.Second)
-			watching, watchExited := o.start("show worker1 --watch", "")
-			require.Equal(o.t, <-exited, <-watchExited)
-			require.NotEmpty(o.t, listRows(running))
-			require.Equal(o.t, listRows(running), listRows(watching))
+		t.Run(nodes, func(t *testing.T) {
+			atTerminal(t, func(o operator) {
+				o.breakBMC("worker2")
+
+				running, exited := o.start("reboot "+nodes, strings.ReplaceAll(nodes, " ", ","))
+				time.Sleep(time.Second)
+				watching, watchExited := o.start("show worker1 --watch", "")
+
+				require.Equal(o.t, <-exited, <-watchExited)
+				require.NotEmpty(o.t, listRows(running))
+				require.Equal(o.t, listRows(running), listRows(watching))
+			})
 		})
 	}
 }
@@ -197,6 +214,7 @@ func TestWatchUsesTheSameDisplay(t *testing.T) {
 func TestChecklistOfAMasterShowsTheInstallationAfterLeavingEtcd(t *testing.T) {
 	atTerminal(t, func(o operator) {
 		s := o.watchScreen(exitOK, "rebuild master2", "master2")
+
 		before, after, hasLeft := strings.Cut(s.text(), "✓ Leave etcd")
 		require.True(o.t, hasLeft)
 		require.NotContains(o.t, before, "✓ Install")

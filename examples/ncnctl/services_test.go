@@ -10,15 +10,15 @@ import (
 )
 
 func TestRefusalOfAnUndeclaredServiceShowsBothWaysOut(t *testing.T) {
-	onKubeadmSite(t, true, func(o operator) {
+	onKubeadmCluster(t, withBMCs, func(o operator) {
 		o.site.BackupPaths = map[lifecycle.Role][]string{ncn.Worker: {"/var/lib/redis"}}
 		redis := o.Machine("worker1").AddService("redis@orders", "/var/lib/redis")
 		require.NoError(o.t, redis.SetData("orders"))
 
-		_, said := o.expectNoChange(exitRefused, "rebuild worker1 --dry-run")
-		require.Contains(o.t, said, "{redis@orders.service: /var/lib/redis}")
-		require.Contains(o.t, said, "archive.services")
-		require.Contains(o.t, said, "--waive service:redis@orders.service=REASON")
+		_, stderr := o.expectNoChange(exitRefused, "rebuild worker1 --dry-run")
+		require.Contains(o.t, stderr, "{redis@orders.service: /var/lib/redis}")
+		require.Contains(o.t, stderr, "archive.services")
+		require.Contains(o.t, stderr, "--waive service:redis@orders.service=REASON")
 		o.expectNoChange(exitOK, "rebuild worker1 --dry-run --waive service:redis@orders.service=cache")
 
 		o.site.BackupServices = map[string]string{"redis@orders.service": "/var/lib/redis"}

@@ -24,21 +24,24 @@ func useSystemSite(t *testing.T, file string) {
 	t.Chdir(t.TempDir())
 }
 
+// The order of precedence is --site, $NCNCTL_SITE, ./site.yaml, and the system's site file.
 func TestSiteFileLookup(t *testing.T) {
 	good := startLab(t, lab.Config{Masters: 1, Workers: 1, Storage: 1}).SiteFile()
-	expect := func(want int, variable string, args ...string) string {
+	expect := func(want int, envSite string, args ...string) string {
 		t.Helper()
 		var out strings.Builder
-		require.Equal(t, want, run(t.Context(), args, nil, &out, &out, envWithSite(variable)), "%s", &out)
+		require.Equal(t, want, run(t.Context(), args, nil, &out, &out, envWithSite(envSite)), "%s", &out)
 		return out.String()
 	}
 
+	// Neither default file exists.
 	useSystemSite(t, filepath.Join(t.TempDir(), "system.yaml"))
-	said := expect(exitRefused, "", "jobs")
-	require.Contains(t, said, localSite)
-	require.Contains(t, said, systemSite)
+	output := expect(exitRefused, "", "jobs")
+	require.Contains(t, output, localSite)
+	require.Contains(t, output, systemSite)
 	require.Contains(t, expect(exitOK, good, "complete", "--", "show", "ncn-w"), "ncn-w001")
 
+	// Only the system's file exists.
 	useSystemSite(t, good)
 	expect(exitOK, "", "jobs")
 	require.Contains(t, expect(exitOK, "", "complete", "--", "show", "ncn-w"), "ncn-w001")
@@ -46,6 +49,7 @@ func TestSiteFileLookup(t *testing.T) {
 	expect(exitRefused, "missing.yaml", "jobs")
 	expect(exitRefused, good, "jobs", "--site", "missing.yaml")
 
+	// A local file takes precedence over it, even if the local file is broken.
 	require.NoError(t, os.Symlink("missing.yaml", localSite))
 	expect(exitRefused, "", "jobs")
 	expect(exitOK, good, "jobs")
@@ -70,6 +74,7 @@ func TestInitWritesTheSystemSiteOnlyIfItIsNamed(t *testing.T) {
 	useSystemSite(t, filepath.Join(t.TempDir(), "system.yaml"))
 	useEmptyHome(t)
 	args := []string{"init", "kubernetes"}
+
 	require.Equal(t, exitOK, run(t.Context(), args, nil, io.Discard, io.Discard, noEnv))
 	require.FileExists(t, localSite)
 	require.NoFileExists(t, systemSite)
@@ -93,9 +98,9 @@ func TestSuggestedCommandsNameALocalSiteThatHidesTheSystemSite(t *testing.T) {
 	useSystemSite(t, filepath.Join(t.TempDir(), "system.yaml"))
 	t.Chdir(filepath.Dir(local))
 	suggest := func() string {
-		var said strings.Builder
-		run(t.Context(), []string{"show", "no-such-job"}, nil, io.Discard, &said, noEnv)
-		return said.String()
+		var stderr strings.Builder
+		run(t.Context(), []string{"show", "no-such-job"}, nil, io.Discard, &stderr, noEnv)
+		return stderr.String()
 	}
 	require.Contains(t, suggest(), "ncnctl jobs")
 

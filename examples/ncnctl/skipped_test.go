@@ -19,20 +19,21 @@ import (
 var sixNodes = fakes.Layout{Kubeadm: true, Masters: 3, Workers: 3}
 
 func TestNodesThatNeedNoRebootAreNotReportedAsRebooted(t *testing.T) {
-	for name, flags := range map[string]string{
+	tests := map[string]string{
 		"unconfirmed":  "",
 		"right count":  "--confirm lab:6",
 		"wrong count":  "--confirm lab:2",
 		"detached":     "--detach",
 		"open window":  "--window 00:00-05:00",
 		"in a dry run": "--dry-run",
-	} {
+	}
+	for name, flags := range tests {
 		t.Run(name, func(t *testing.T) {
 			onPlainCluster(t, sixNodes, func(o operator) {
-				code, out, said := o.run(strings.Fields("reboot --all --if reboot-required " + flags)...)
+				code, stdout, stderr := o.run(strings.Fields("reboot --all --if reboot-required " + flags)...)
 
 				require.Equal(o.t, exitOK, code)
-				require.Equal(o.t, "No nodes need a reboot.\n", out+said)
+				require.Equal(o.t, "No nodes need a reboot.\n", stdout+stderr)
 				require.Empty(o.t, o.listJobs())
 			})
 		})
@@ -41,10 +42,10 @@ func TestNodesThatNeedNoRebootAreNotReportedAsRebooted(t *testing.T) {
 
 func TestResultWithoutAJobIsValidJSON(t *testing.T) {
 	onPlainCluster(t, sixNodes, func(o operator) {
-		out, _ := o.expect(exitOK, "-o json reboot worker1 --if reboot-required")
+		stdout, _ := o.expect(exitOK, "-o json reboot worker1 --if reboot-required")
 
 		var result struct{ Skipped []string }
-		require.NoError(o.t, json.Unmarshal([]byte(out), &result))
+		require.NoError(o.t, json.Unmarshal([]byte(stdout), &result))
 		require.Equal(o.t, []string{"worker1"}, result.Skipped)
 	})
 }
@@ -53,10 +54,10 @@ func TestUnreachableNodeIsNotReportedAsNeedingNoReboot(t *testing.T) {
 	onPlainCluster(t, sixNodes, func(o operator) {
 		o.Machine("worker2").Crash()
 
-		code, _, said := o.run("reboot", "--all", "--if", "reboot-required", "--confirm", "lab:6")
+		code, _, stderr := o.run("reboot", "--all", "--if", "reboot-required", "--confirm", "lab:6")
 
 		require.NotEqual(o.t, exitOK, code)
-		require.Contains(o.t, said, "worker2")
+		require.Contains(o.t, stderr, "worker2")
 	})
 }
 
@@ -70,10 +71,10 @@ func TestIdleNodesStillGetAJobWhoseActionWasRequested(t *testing.T) {
 					Do: ncn.Func(func(context.Context, ncn.Task) error { calls++; return nil }),
 				}}
 
-				out, _ := o.expect(exitOK, "reboot --all --if reboot-required --action announce --confirm lab:6")
+				stdout, _ := o.expect(exitOK, "reboot --all --if reboot-required --action announce --confirm lab:6")
 
 				require.Equal(o.t, 1, calls)
-				require.Contains(o.t, out, "(6 skipped)")
+				require.Contains(o.t, stdout, "(6 skipped)")
 			})
 		})
 	}
@@ -81,9 +82,9 @@ func TestIdleNodesStillGetAJobWhoseActionWasRequested(t *testing.T) {
 
 func TestScheduledJobReportsWhichNodesItSkipped(t *testing.T) {
 	onPlainCluster(t, sixNodes, func(o operator) {
-		time.AfterFunc(time.Hour, func() { o.requestReboots("worker2") })
+		time.AfterFunc(5*time.Minute, func() { o.requestReboots("worker2") }) // before the window opens
 
-		s := o.watchScreen(exitOK, "reboot worker1 worker2 --if reboot-required --window 03:00-04:00", "lab:2")
+		s := o.watchScreen(exitOK, "reboot worker1 worker2 --if reboot-required --window 00:10-01:10", "lab:2")
 
 		require.Equal(o.t, []string{"worker2"}, o.listRebooted())
 		require.Contains(o.t, s.text(), "(1 skipped, 1 done)")
@@ -104,9 +105,10 @@ func TestPromptCountsOnlyTheNodesThatNeedAReboot(t *testing.T) {
 }
 
 func TestScriptMayConfirmTheSelectionOrTheAffectedNodes(t *testing.T) {
-	for confirmation, want := range map[string]int{
+	tests := map[string]int{
 		"lab:6": exitOK, "lab:2": exitOK, "worker1,worker2": exitOK, "lab:3": exitRefused, "worker1": exitRefused,
-	} {
+	}
+	for confirmation, want := range tests {
 		t.Run(confirmation, func(t *testing.T) {
 			onPlainCluster(t, sixNodes, func(o operator) {
 				o.requestReboots("worker1", "worker2")
@@ -148,10 +150,10 @@ func TestRepeatedCommandFinishesANodeThatNoLongerNeedsAReboot(t *testing.T) {
 		spec := ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"worker1"}, If: ncn.RebootRequired}
 		require.Error(o.t, jobs.Run(ctx, spec))
 
-		out, _ := o.expect(exitOK, "reboot worker1 --if reboot-required --confirm worker1")
+		stdout, _ := o.expect(exitOK, "reboot worker1 --if reboot-required --confirm worker1")
 
 		require.Empty(o.t, o.locks())
-		require.Contains(o.t, out, "reboot done")
+		require.Contains(o.t, stdout, "reboot done")
 	})
 }
 
@@ -161,11 +163,11 @@ func TestResultWithoutAJobNamesANodeThatIsStillLocked(t *testing.T) {
 		o.refuseNode("worker1", ncn.Return)
 		o.expect(exitFailed, "reboot worker1 --confirm worker1")
 
-		_, saidInDryRun := o.expect(exitOK, "reboot --all --if reboot-required --dry-run")
-		_, said := o.expect(exitOK, "reboot --all --if reboot-required")
+		_, dryRunStderr := o.expect(exitOK, "reboot --all --if reboot-required --dry-run")
+		_, stderr := o.expect(exitOK, "reboot --all --if reboot-required")
 
-		require.Contains(o.t, saidInDryRun, "ncnctl show worker1")
-		require.Contains(o.t, said, "ncnctl show worker1")
+		require.Contains(o.t, dryRunStderr, "ncnctl show worker1")
+		require.Contains(o.t, stderr, "ncnctl show worker1")
 	})
 }
 
@@ -187,10 +189,10 @@ func TestRollbackDoesNotSkipAnUpgradedNodeWhoseOldImageIsUnknown(t *testing.T) {
 		o.watchScreen(exitOK, "rebuild worker1 --image debian/12", "worker1") // records only this node's image
 		o.watchScreen(exitOK, "upgrade worker1 worker2 --image debian/13", "lab:2")
 
-		code, _, said := o.run("rollback", "worker1", "worker2", "--confirm", "lab:2")
+		code, _, stderr := o.run("rollback", "worker1", "worker2", "--confirm", "lab:2")
 
 		require.Equal(o.t, exitRefused, code)
-		require.Contains(o.t, said, "Error: worker2")
+		require.Contains(o.t, stderr, "Error: worker2")
 	})
 }
 

@@ -46,8 +46,9 @@ func onHosts(t *testing.T, test func(hostOperator)) {
 	})
 }
 
-// enter runs a command, confirms it, and returns its output, which must not have clusterWords.
-func (o hostOperator) enter(want int, command string) string {
+// expectHostOutput runs and confirms a command, checks its exit code, and returns its output, which
+// must not match clusterWords.
+func (o hostOperator) expectHostOutput(want int, command string) string {
 	o.t.Helper()
 	var args []string
 	for i, part := range strings.Split(command, "'") {
@@ -57,17 +58,18 @@ func (o hostOperator) enter(want int, command string) string {
 			args = append(args, strings.Fields(part)...)
 		}
 	}
-	code, out, said := o.run(args...)
-	next := parseAdvice(said).next
+
+	code, stdout, stderr := o.run(args...)
+	next := parseAdvice(stderr).next
 	if len(next) == 1 && strings.Contains(next[0], "--confirm") && !slices.Contains(args, "--confirm") {
-		return o.enter(want, next[0])
+		return o.expectHostOutput(want, next[0])
 	}
 
-	require.Equal(o.t, want, code, "%s\n%s", command, out)
-	for line := range strings.Lines(out + said) {
+	require.Equal(o.t, want, code, "%s\n%s", command, stdout)
+	for line := range strings.Lines(stdout + stderr) {
 		assert.NotRegexp(o.t, clusterWords, line, command)
 	}
-	return out + said
+	return stdout + stderr
 }
 
 func (o hostOperator) listBootIDs() (ids []string) {
@@ -92,7 +94,8 @@ func (o hostOperator) hang(host string) {
 }
 
 func TestCommandsOnStandaloneHosts(t *testing.T) {
-	for commands, wantBoots := range map[string]int{
+	// Each sequence of commands must succeed, and boot the given number of hosts.
+	tests := map[string]int{
 		"doctor --write; nodes -o wide --role standalone; status; show host1; jobs; power status": 0,
 
 		"reboot --all --dry-run; reboot --all --dry-run -v":               0,
@@ -111,17 +114,18 @@ func TestCommandsOnStandaloneHosts(t *testing.T) {
 
 		"reboot --all --detach; pause host1 --reason r; skip JOB host2 --reason r; continue JOB": 2,
 		"reboot --all --detach; cancel JOB --reason r":                                           0,
-	} {
+	}
+	for commands, wantBoots := range tests {
 		t.Run(commands, func(t *testing.T) {
 			onHosts(t, func(o hostOperator) {
 				o.requestReboots("host2")
 				before := o.listBootIDs()
 
 				for command := range strings.SplitSeq(commands, "; ") {
-					if verb, rest, needsID := strings.Cut(command, "JOB"); needsID {
-						command = verb + o.newestJob().ID + rest
+					if prefix, rest, needsID := strings.Cut(command, "JOB"); needsID {
+						command = prefix + o.newestJob().ID + rest
 					}
-					o.enter(exitOK, command)
+					o.expectHostOutput(exitOK, command)
 					time.Sleep(time.Hour) // power commands do not wait for the boot
 				}
 
@@ -145,13 +149,14 @@ func TestCommandsThatRefuseStandaloneHosts(t *testing.T) {
 			commands = append(commands, "step "+step+" host1")
 		}
 	}
+
 	for _, command := range commands {
 		t.Run(command, func(t *testing.T) {
 			onHosts(t, func(o hostOperator) {
 				o.expectNoChange(exitRefused, command+" --dry-run")
-				_, said := o.expectNoChange(exitRefused, command+" --confirm host1")
+				_, stderr := o.expectNoChange(exitRefused, command+" --confirm host1")
 
-				failure := parseFailure(o.t, said)
+				failure := parseFailure(o.t, stderr)
 				require.NotRegexp(o.t, `Site\.|\bnil\b`, failure.cause)
 				for _, next := range failure.next {
 					o.expectNoChange(exitOK, next)
@@ -171,7 +176,7 @@ func TestScreenOfAStandaloneReboot(t *testing.T) {
 
 func TestPrintedCommandsReturnAStandaloneHost(t *testing.T) {
 	const patch = "maintain --all --action patch"
-	healthy := func(hostOperator) {}
+	noop := func(hostOperator) {}
 	awaitBoot := func(hostOperator) { time.Sleep(time.Hour) }
 	hang := func(o hostOperator) { o.hang("host1") }
 	breakNginx := func(o hostOperator) {
@@ -184,24 +189,25 @@ func TestPrintedCommandsReturnAStandaloneHost(t *testing.T) {
 	startNginx := func(o hostOperator) { require.NoError(o.t, o.nginx["host1"].Start()) }
 	failYesterday := func(o hostOperator) {
 		breakNginx(o)
-		o.enter(exitFailed, patch)
+		o.expectHostOutput(exitFailed, patch)
 		o.requestReboots("host2")
 	}
-	for name, tt := range map[string]struct {
+
+	tests := map[string]struct {
 		arrange func(hostOperator)
 		command string
 		code    int
 		repair  func(hostOperator)
 		next    string
 	}{
-		"power cycle":            {healthy, "power cycle host1", exitOK, awaitBoot, "unlock host1"},
-		"cycle of a hung host":   {hang, "power cycle host1", exitRefused, healthy, "power cycle host1 --force"},
-		"dry run of that cycle":  {hang, "power cycle host1 --dry-run", exitRefused, healthy, "host1 --force"},
-		"reboot of a hung host":  {hang, "reboot host1", exitRefused, healthy, "power cycle host1 --force"},
+		"power cycle":            {noop, "power cycle host1", exitOK, awaitBoot, "unlock host1"},
+		"cycle of a hung host":   {hang, "power cycle host1", exitRefused, noop, "power cycle host1 --force"},
+		"dry run of that cycle":  {hang, "power cycle host1 --dry-run", exitRefused, noop, "host1 --force"},
+		"reboot of a hung host":  {hang, "reboot host1", exitRefused, noop, "power cycle host1 --force"},
 		"broken service":         {breakNginx, patch, exitFailed, startNginx, "continue"},
 		"blocked timer":          {failYesterday, "unattended reboot --all", exitNeedsAttention, startNginx, ""},
 		"state of a failed host": {failYesterday, "show host1", exitOK, startNginx, ""},
-		"interruption":           {healthy, "reboot --all --timeout 2m", exitFailed, healthy, "continue"},
+		"interruption":           {noop, "reboot --all --timeout 2m", exitFailed, noop, "continue"},
 		"balancer is down": {
 			func(o hostOperator) {
 				o.site.Actions[2].Do = ncn.Script{Run: "true"}
@@ -210,30 +216,31 @@ func TestPrintedCommandsReturnAStandaloneHost(t *testing.T) {
 				})
 				o.failAt("host1", "action-rejoin")
 			}, patch, exitFailed,
-			func(o hostOperator) { o.OnCall(nil, nil) }, "",
+			func(o hostOperator) { o.clearFault() }, "",
 		},
-	} {
+	}
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			onHosts(t, func(o hostOperator) {
 				tt.arrange(o)
 
-				printed := parseAdvice(o.enter(tt.code, tt.command))
+				printed := parseAdvice(o.expectHostOutput(tt.code, tt.command))
 				tt.repair(o)
 				for _, command := range slices.Concat(printed.details, printed.next) {
-					o.enter(exitOK, command)
+					o.expectHostOutput(exitOK, command)
 				}
 				time.Sleep(time.Hour)
 
 				require.Contains(o.t, printed.nextText(), tt.next)
 				require.Empty(o.t, o.locks())
-				o.enter(exitOK, "doctor")
+				o.expectHostOutput(exitOK, "doctor")
 			})
 		})
 	}
 }
 
 func TestDoctorFindsFaultsOfStandaloneHosts(t *testing.T) {
-	for name, tt := range map[string]struct {
+	tests := map[string]struct {
 		arrange func(hostOperator)
 		want    string
 	}{
@@ -247,14 +254,15 @@ func TestDoctorFindsFaultsOfStandaloneHosts(t *testing.T) {
 		"an unusable lock file": {func(o hostOperator) {
 			o.site.LockFile = filepath.Join(os.DevNull, "locks.json")
 		}, "locks: FAILED"},
-	} {
+	}
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			onHosts(t, func(o hostOperator) {
 				tt.arrange(o)
 
-				out, _ := o.expectNoChange(exitFailed, "doctor")
+				stdout, _ := o.expectNoChange(exitFailed, "doctor")
 
-				require.Contains(o.t, out, tt.want)
+				require.Contains(o.t, stdout, tt.want)
 			})
 		})
 	}
@@ -264,12 +272,12 @@ func TestDoctorAcceptsTheWaiverThatItSuggests(t *testing.T) {
 	onHosts(t, func(o hostOperator) {
 		o.Machine("host1").AddService("slurmd.service", "/var/spool/slurmd")
 
-		o.enter(exitOK, "doctor --waive cluster-daemons=login-node")
+		o.expectHostOutput(exitOK, "doctor --waive cluster-daemons=login-node")
 	})
 }
 
 func TestDoctorRefusesAnImageForStandaloneHosts(t *testing.T) {
-	onHosts(t, func(o hostOperator) { o.enter(exitRefused, "doctor --image debian/13") })
+	onHosts(t, func(o hostOperator) { o.expectHostOutput(exitRefused, "doctor --image debian/13") })
 }
 
 func TestStandaloneHostsBesideKubernetes(t *testing.T) {

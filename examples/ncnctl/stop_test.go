@@ -24,13 +24,15 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// holdFirstCordon keeps the first change of Kubernetes from happening until release is called.
-func holdFirstCordon(t *testing.T, c *fakes.Cluster) (held <-chan struct{}, release func()) {
+// holdFirstCordon blocks the first change to a Node until release is called. held is closed once
+// that change is waiting.
+func holdFirstCordon(t *testing.T, cluster *fakes.Cluster) (held <-chan struct{}, release func()) {
 	reached, released := make(chan struct{}), make(chan struct{})
 	release = sync.OnceFunc(func() { close(released) })
 	t.Cleanup(release)
+
 	var once sync.Once
-	c.OnCall(func(call fakes.Call) error {
+	cluster.OnCall(func(call fakes.Call) error {
 		if call.Op == fakes.KubePatchNode {
 			once.Do(func() { close(reached) })
 			<-released
@@ -40,28 +42,30 @@ func holdFirstCordon(t *testing.T, c *fakes.Cluster) (held <-chan struct{}, rele
 	return reached, release
 }
 
-// A server shares the journal, and would take the job over as soon as ncnctl lets go.
+// A server that shares the journal must not take over a job that was stopped with Ctrl-C.
 func TestCtrlCIsAPauseForAServerToo(t *testing.T) {
 	level.SkipIfQuick(t, "waits for nodes in real time")
 
 	l := startLab(t, lab.Config{Workers: 3})
 	held, release := holdFirstCordon(t, l.Cluster())
-	var said syncBuffer
+	var stderr syncBuffer
 	code := make(chan int, 1)
 	go func() {
 		args := []string{"--site", l.SiteFile(), "rebuild", "ncn-w001", "ncn-w002", "--confirm", "lab:2"}
-		code <- run(t.Context(), args, strings.NewReader(""), io.Discard, &said, noEnv)
+		code <- run(t.Context(), args, strings.NewReader(""), io.Discard, &stderr, noEnv)
 	}()
 	select {
 	case <-held:
 	case <-code:
-		require.Fail(t, "no node was cordoned", said.String())
+		require.Fail(t, "no node was cordoned", stderr.String())
 	}
+
 	sendInterrupt(t)
-	said.waitForText(t, "Stopping at the next safe point")
+	stderr.waitForText(t, "Stopping at the next safe point")
 	release()
-	require.Equal(t, exitFailed, <-code, said.String())
-	require.Contains(t, said.String(), " is paused")
+
+	require.Equal(t, exitFailed, <-code, stderr.String())
+	require.Contains(t, stderr.String(), " is paused")
 
 	server := loadSite(t, l).Jobs()
 	id, _, err := server.Locate(t.Context(), "ncn-w001")
@@ -72,7 +76,7 @@ func TestCtrlCIsAPauseForAServerToo(t *testing.T) {
 	require.Len(t, l.Cluster().Calls(), changes)
 	require.Equal(t, 1, l.Cluster().Machine("ncn-w001").Generation())
 
-	got, _, text := runOn(l, "continue", id, "--detach")
+	got, _, text := runInLab(l, "continue", id, "--detach")
 	require.Equal(t, exitOK, got, text)
 	require.NoError(t, server.Execute(t.Context(), id))
 	require.Equal(t, 2, l.Cluster().Machine("ncn-w002").Generation())
@@ -108,7 +112,7 @@ func (j *hookedJournal) Release(ctx context.Context, lease journal.Lease) error 
 type backgroundCommand struct {
 	journal   hookedJournal
 	closePipe func()
-	said      syncBuffer
+	stderr    syncBuffer
 	code      chan int
 }
 
@@ -118,8 +122,9 @@ func (c *backgroundCommand) start(o operator, command string) {
 	c.journal.Journal = o.Journal().Process("ncnctl")
 	s := o.Site()
 	s.Journal = &c.journal
+
 	go func() {
-		c.code <- run(o.t.Context(), strings.Fields(command), strings.NewReader(""), io.Discard, &c.said, noEnv,
+		c.code <- run(o.t.Context(), strings.Fields(command), strings.NewReader(""), io.Discard, &c.stderr, noEnv,
 			func(a *app) {
 				a.site = &site.Site{File: site.File{Cluster: "lab"}, NCN: s}
 				c.closePipe = func() { _, _ = brokenPipeNotifier{closedPipe{}, a.pipeClosed}.Write(nil) }
@@ -132,29 +137,12 @@ type closedPipe struct{}
 
 func (closedPipe) Write([]byte) (int, error) { return 0, syscall.EPIPE }
 
-func (o operator) newServer() *job.Service {
-	s := o.Site()
-	s.Journal = o.Journal().Process("server")
-	return job.New(s.Journal, ncn.Kind(s))
-}
+// requireStaysPaused checks that a server leaves the command's job alone for an hour, and finishes
+// it after a continue.
+func (o operator) requireStaysPaused(cmd *backgroundCommand) {
+	require.Equal(o.t, exitFailed, <-cmd.code, &cmd.stderr)
+	require.Contains(o.t, cmd.stderr.String(), " is paused")
 
-// serve runs a server until the test ends.
-func (o operator) serve() {
-	ended := make(chan error, 1)
-	go func() { ended <- o.newServer().Serve(o.t.Context()) }()
-	o.t.Cleanup(func() { require.NoError(o.t, <-ended) })
-}
-
-func (o operator) newestJob() job.Status {
-	list, err := o.newServer().List(context.Background(), job.Filter{Limit: 1})
-	require.NoError(o.t, err)
-	return list[0]
-}
-
-// requireStoppedForGood lets a server look at the job for an hour, and then continues the job.
-func (o operator) requireStoppedForGood(c *backgroundCommand) {
-	require.Equal(o.t, exitFailed, <-c.code, &c.said)
-	require.Contains(o.t, c.said.String(), " is paused")
 	changes := len(o.Calls())
 	o.serve()
 	time.Sleep(time.Hour)
@@ -171,177 +159,206 @@ func (o operator) requireStoppedForGood(c *backgroundCommand) {
 const rebuildOne = "rebuild ncn-w001 --confirm ncn-w001"
 
 func TestCtrlCIsAPauseBeforeTheLeaseIsReleased(t *testing.T) {
-	asOperator(t, fakes.CSM16, func(o operator) {
-		var c backgroundCommand
+	onCSMCluster(t, fakes.CSM16, func(o operator) {
+		var cmd backgroundCommand
 		var wasReleasedEarly atomic.Bool
-		c.journal.beforeSignal = func(journal.Request) error {
+		cmd.journal.beforeSignal = func(journal.Request) error {
 			time.Sleep(time.Second) // a slow journal
 			return nil
 		}
 		soon := time.Now().Add(time.Minute).Format(time.RFC3339)
-		c.start(o, rebuildOne+" --not-before "+soon) // a job that only waits can let go at once
-		c.journal.afterRelease = func(journal.Lease) {
+		cmd.start(o, rebuildOne+" --not-before "+soon) // a waiting job releases its lease at once
+		cmd.journal.afterRelease = func(journal.Lease) {
 			if !o.newestJob().Stopped {
 				wasReleasedEarly.Store(true)
 			}
 		}
-		c.closePipe()
-		o.requireStoppedForGood(&c)
+
+		cmd.closePipe()
+
+		o.requireStaysPaused(&cmd)
 		require.False(o.t, wasReleasedEarly.Load())
 	})
 }
 
 func TestCtrlCIsAPauseBetweenSubmitAndExecute(t *testing.T) {
-	asOperator(t, fakes.CSM16, func(o operator) {
-		var c backgroundCommand
+	onCSMCluster(t, fakes.CSM16, func(o operator) {
+		var cmd backgroundCommand
 		proceed := make(chan struct{})
-		c.journal.afterRelease = func(journal.Lease) { <-proceed } // first called by Submit
-		c.start(o, rebuildOne)
-		c.closePipe()
+		cmd.journal.afterRelease = func(journal.Lease) { <-proceed } // first called by Submit
+		cmd.start(o, rebuildOne)
+
+		cmd.closePipe()
 		synctest.Wait()
 		close(proceed)
 		synctest.Wait()
+
 		require.Empty(o.t, o.Calls())
-		o.requireStoppedForGood(&c)
+		o.requireStaysPaused(&cmd)
 	})
 }
 
 func TestCtrlCIsAPauseIfAServerWasQuicker(t *testing.T) {
-	asOperator(t, fakes.CSM16, func(o operator) {
+	onCSMCluster(t, fakes.CSM16, func(o operator) {
 		held, release := holdFirstCordon(o.t, o.Cluster)
-		var c backgroundCommand
-		c.journal.afterRelease = func(journal.Lease) { <-held } // first called by Submit
-		c.start(o, rebuildOne)
+		var cmd backgroundCommand
+		cmd.journal.afterRelease = func(journal.Lease) { <-held } // first called by Submit
+		cmd.start(o, rebuildOne)
 		o.serve()
 		<-held
 		synctest.Wait()
-		c.closePipe()
+
+		cmd.closePipe()
 		time.Sleep(time.Minute)
+
 		require.True(o.t, o.newestJob().Stopped)
-		require.Empty(o.t, c.code, "the server is still in a step")
+		require.Empty(o.t, cmd.code, "the server is still in a step")
 		release()
-		o.requireStoppedForGood(&c)
+		o.requireStaysPaused(&cmd)
 	})
 }
 
 func TestCtrlCIsAPauseOfAContinuedJob(t *testing.T) {
-	asOperator(t, fakes.CSM16, func(o operator) {
+	onCSMCluster(t, fakes.CSM16, func(o operator) {
 		held, release := holdFirstCordon(o.t, o.Cluster)
-		var c backgroundCommand
-		c.start(o, "continue "+o.detach(rebuildOne))
+		var cmd backgroundCommand
+		cmd.start(o, "continue "+o.detach(rebuildOne))
 		<-held
-		c.closePipe()
+
+		cmd.closePipe()
 		synctest.Wait()
 		release()
-		o.requireStoppedForGood(&c)
+
+		o.requireStaysPaused(&cmd)
 	})
 }
 
 func TestUnrecordedPauseIsNotCalledStopped(t *testing.T) {
-	asOperator(t, fakes.CSM16, func(o operator) {
+	onCSMCluster(t, fakes.CSM16, func(o operator) {
 		held, release := holdFirstCordon(o.t, o.Cluster)
-		var c backgroundCommand
-		c.journal.beforeSignal = func(req journal.Request) error {
+		var cmd backgroundCommand
+		cmd.journal.beforeSignal = func(req journal.Request) error {
 			require.Equal(o.t, "stop", req.Action)
 			return lifecycle.Unavailable.Errorf("the disk is full")
 		}
-		c.start(o, rebuildOne)
+		cmd.start(o, rebuildOne)
 		<-held
-		c.closePipe()
+
+		cmd.closePipe()
 		synctest.Wait()
 		release()
-		require.Equal(o.t, exitFailed, <-c.code, &c.said)
-		require.Regexp(o.t, "the pause could not be recorded: .*the disk is full", c.said.String())
-		require.Contains(o.t, c.said.String(), "NOT known to be stopped")
-		require.NotContains(o.t, c.said.String(), " is paused")
+
+		require.Equal(o.t, exitFailed, <-cmd.code, &cmd.stderr)
+		require.Regexp(o.t, "the pause could not be recorded: .*the disk is full", cmd.stderr.String())
+		require.Contains(o.t, cmd.stderr.String(), "NOT known to be stopped")
+		require.NotContains(o.t, cmd.stderr.String(), " is paused")
 		require.Equal(o.t, 1, o.Machine("ncn-w001").Generation(), "this process has stopped anyway")
 	})
 }
 
 func TestStoppedServerAndWatchPauseNothing(t *testing.T) {
 	for _, command := range []string{"serve", "show ncn-w001 --watch"} {
-		asOperator(t, fakes.CSM16, func(o operator) {
-			id := o.detach(rebuildOne)
-			var c backgroundCommand
-			c.start(o, command)
-			c.closePipe()
-			<-c.code
-			require.Equal(o.t, lifecycle.StateOpen, o.newestJob().State, command)
-			require.NoError(o.t, o.newServer().Execute(o.t.Context(), id), command)
+		t.Run(command, func(t *testing.T) {
+			onCSMCluster(t, fakes.CSM16, func(o operator) {
+				id := o.detach(rebuildOne)
+				var cmd backgroundCommand
+				cmd.start(o, command)
+
+				cmd.closePipe()
+				<-cmd.code
+
+				require.Equal(o.t, lifecycle.StateOpen, o.newestJob().State, command)
+				require.NoError(o.t, o.newServer().Execute(o.t.Context(), id), command)
+			})
 		})
 	}
 }
 
 func TestContinueRefusesAJobWhoseActionIsMissing(t *testing.T) {
-	for _, isPaused := range []bool{true, false} {
-		asOperator(t, fakes.CSM16, func(o operator) {
-			ctx, s := o.t.Context(), o.Site()
-			s.Actions = []ncn.Action{{
-				Name: "own-step", Phase: ncn.Drained, Applies: ncn.Always,
-				Do: ncn.Func(func(context.Context, ncn.Task) error { return lifecycle.Internal }),
-			}}
-			program := job.New(s.Journal, ncn.Kind(s))
-			id, err := program.Submit(ctx, ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{"ncn-w001"}, Role: ncn.Worker})
-			require.NoError(o.t, err)
-			if isPaused {
-				require.NoError(o.t, program.Pause(ctx, id, "lunch"))
-			} else {
-				require.Error(o.t, program.Execute(ctx, id))
-			}
-			before, changes := o.newestJob(), len(o.Calls())
-			for _, command := range []string{"continue ncn-w001", "continue " + id, "continue " + id + " --detach"} {
-				_, said := o.expect(exitRefused, command)
-				require.Contains(o.t, said, "is missing the action own-step")
-				require.NotContains(o.t, said, "confirm")
-			}
-			require.Equal(o.t, before, o.newestJob())
-			require.Len(o.t, o.Calls(), changes)
-			out, _ := o.expect(exitOK, "show "+id)
-			require.Equal(o.t, 1, strings.Count(out, "is missing the action own-step"), out)
+	for name, isPaused := range map[string]bool{"paused": true, "failed": false} {
+		t.Run(name, func(t *testing.T) {
+			onCSMCluster(t, fakes.CSM16, func(o operator) {
+				ctx := o.t.Context()
+				s := o.Site()
+				s.Actions = []ncn.Action{{
+					Name: "own-step", Phase: ncn.Drained, Applies: ncn.Always,
+					Do: ncn.Func(func(context.Context, ncn.Task) error { return lifecycle.Internal }),
+				}}
+				program := job.New(s.Journal, ncn.Kind(s))
+				id, err := program.Submit(ctx, ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{"ncn-w001"}, Role: ncn.Worker})
+				require.NoError(o.t, err)
+				if isPaused {
+					require.NoError(o.t, program.Pause(ctx, id, "lunch"))
+				} else {
+					require.Error(o.t, program.Execute(ctx, id))
+				}
+				before := o.newestJob()
+				changes := len(o.Calls())
+
+				for _, command := range []string{"continue ncn-w001", "continue " + id, "continue " + id + " --detach"} {
+					_, stderr := o.expect(exitRefused, command)
+					require.Contains(o.t, stderr, "is missing the action own-step")
+					require.NotContains(o.t, stderr, "confirm")
+				}
+
+				require.Equal(o.t, before, o.newestJob())
+				require.Len(o.t, o.Calls(), changes)
+				stdout, _ := o.expect(exitOK, "show "+id)
+				require.Equal(o.t, 1, strings.Count(stdout, "is missing the action own-step"), stdout)
+			})
 		})
 	}
 }
 
 // A second Ctrl-C cancels the command's context.
 func TestSecondCtrlCConfirmsTheStopUnlessAnotherProcessExecutes(t *testing.T) {
-	for _, hasServer := range []bool{false, true} {
-		asOperator(t, fakes.CSM16, func(o operator) {
-			id, jobs := o.detach(rebuildOne), job.New(o.site.Journal, ncn.Kind(o.site))
-			if hasServer {
-				held, release := holdFirstCordon(o.t, o.Cluster)
-				defer release()
-				o.serve()
-				<-held
-			}
-			require.NoError(o.t, jobs.Stop(o.t.Context(), id, "interrupted"))
-			ctx, cancel := context.WithCancel(o.t.Context())
-			cancel()
-			began := time.Now()
-			err := new(app).confirmStop(ctx, jobs, id, nil)
-			require.Equal(o.t, hasServer, errors.As(err, new(*unconfirmedStopError)), err)
-			require.Less(o.t, time.Since(began), 5*time.Second)
+	for name, hasServer := range map[string]bool{"no server": false, "server": true} {
+		t.Run(name, func(t *testing.T) {
+			onCSMCluster(t, fakes.CSM16, func(o operator) {
+				id := o.detach(rebuildOne)
+				jobs := job.New(o.site.Journal, ncn.Kind(o.site))
+				if hasServer {
+					held, release := holdFirstCordon(o.t, o.Cluster)
+					defer release()
+					o.serve()
+					<-held
+				}
+				require.NoError(o.t, jobs.Stop(o.t.Context(), id, "interrupted"))
+				ctx, cancel := context.WithCancel(o.t.Context())
+				cancel()
+
+				began := time.Now()
+				err := new(app).confirmStop(ctx, jobs, id, nil)
+
+				require.Equal(o.t, hasServer, errors.As(err, new(*unconfirmedStopError)), err)
+				require.Less(o.t, time.Since(began), 5*time.Second)
+			})
 		})
 	}
 }
 
 func TestCtrlCFinishesAnErasedMaster(t *testing.T) {
 	for hosts, code := range map[string]int{"ncn-m002": exitFailed, "ncn-m002,ncn-m003": exitPartial} {
-		asOperator(t, fakes.CSM16, func(o operator) {
-			var c backgroundCommand
-			var once sync.Once
-			o.OnCall(func(call fakes.Call) error {
-				if call.Name == "ncn.wipe-start" {
-					once.Do(c.closePipe)
-				}
-				return nil
-			}, nil)
-			c.start(o, "rebuild "+strings.ReplaceAll(hosts, ",", " ")+" --confirm "+hosts)
-			require.Equal(o.t, code, <-c.code, &c.said)
-			require.Equal(o.t, job.HostDone, o.newestJob().Hosts[0].State, &c.said)
-			require.NotContains(o.t, c.said.String(), "  ncnctl rebuild")
-			require.Equal(o.t, 2, o.Machine("ncn-m002").Generation())
-			require.Equal(o.t, 1, o.Machine("ncn-m003").Generation())
-			require.Empty(o.t, o.Check())
+		t.Run(hosts, func(t *testing.T) {
+			onCSMCluster(t, fakes.CSM16, func(o operator) {
+				var cmd backgroundCommand
+				var once sync.Once
+				o.OnCall(func(call fakes.Call) error {
+					if call.Name == "ncn.wipe-start" {
+						once.Do(cmd.closePipe)
+					}
+					return nil
+				}, nil)
+
+				cmd.start(o, "rebuild "+strings.ReplaceAll(hosts, ",", " ")+" --confirm "+hosts)
+
+				require.Equal(o.t, code, <-cmd.code, &cmd.stderr)
+				require.Equal(o.t, job.HostDone, o.newestJob().Hosts[0].State, &cmd.stderr)
+				require.NotContains(o.t, cmd.stderr.String(), "  ncnctl rebuild")
+				require.Equal(o.t, 2, o.Machine("ncn-m002").Generation())
+				require.Equal(o.t, 1, o.Machine("ncn-m003").Generation())
+				require.Empty(o.t, o.Check())
+			})
 		})
 	}
 }

@@ -19,6 +19,7 @@ import (
 func TestNewSiteInitializesAndPinsItsStore(t *testing.T) {
 	l := initSecuredLab(t, lab.Config{Masters: 1, Workers: 2})
 	require.NoError(t, os.RemoveAll(filepath.Join(filepath.Dir(l.SiteFile()), "backups")))
+
 	const initStore = `^--site \S+ init-store(\n|$)`
 	require.Regexp(t, initStore, parseAdvice(requireExit(t, l, exitFailed, "doctor")).nextText())
 	refusal := requireExit(t, l, exitRefused, "rebuild", "ncn-w001", "--confirm", "ncn-w001")
@@ -28,6 +29,7 @@ func TestNewSiteInitializesAndPinsItsStore(t *testing.T) {
 	require.NotEmpty(t, pin)
 	require.Contains(t, requireExit(t, l, exitOK, "init-store"), pin, "the ID stays")
 	require.Regexp(t, `backups: warning\s+.*`+pin, requireExit(t, l, exitOK, "doctor"))
+
 	editSiteFile(t, l, "\ncluster:", "\n"+pin+"\ncluster:")
 	require.Regexp(t, `backups +- +good`, requireExit(t, l, exitOK, "doctor"))
 }
@@ -48,10 +50,13 @@ func TestUnmountedOrForeignStoreIsRefused(t *testing.T) {
 				requireExit(t, l, exitRefused, "move", "ncn-m001")
 				require.Contains(t, requireExit(t, l, exitRefused, "backups", "ncn-w001"), "should be the store")
 			}
+
+			// The store is not mounted.
 			require.NoError(t, os.Rename(dir, dir+".away"))
 			requireRefusals()
 			require.NoDirExists(t, dir)
 
+			// Another store is mounted in its place.
 			_, err := backup.InitStore(t.Context(), dirstore.New(dirstore.Config{Dir: dir}))
 			require.NoError(t, err)
 			requireRefusals()
@@ -64,14 +69,15 @@ func TestUnmountedOrForeignStoreIsRefused(t *testing.T) {
 }
 
 func TestBackupsMarksThoseThatLackFiles(t *testing.T) {
-	asOperator(t, fakes.CSM16, func(o operator) {
+	onCSMCluster(t, fakes.CSM16, func(o operator) {
 		o.backUp("ncn-w002")
-		o.kill("ncn-w002")
+		o.turnOff("ncn-w002")
 		o.failJobAt("ncn-w002", "restore", "rebuild ncn-w002 --unreachable ncn-w002")
-		o.requireCode(exitOK, "step backup ncn-w002") // of a node that was not restored
-		code, out, _ := o.run("backups", "ncn-w002", "--verify")
+		o.expectConfirmed(exitOK, "step backup ncn-w002") // of a node that was not restored
+
+		code, stdout, _ := o.run("backups", "ncn-w002", "--verify")
 		require.Equal(o.t, exitOK, code)
-		require.Regexp(o.t, `\n.* partial\n.* empty\n.*  good, default\n$`, out)
+		require.Regexp(o.t, `\n.* partial\n.* empty\n.*  good, default\n$`, stdout)
 
 		all, err := backup.List(o.t.Context(), o.Backups(), "ncn-w002")
 		require.NoError(o.t, err)
@@ -81,24 +87,24 @@ func TestBackupsMarksThoseThatLackFiles(t *testing.T) {
 }
 
 func TestDirectoriesInUseAreShownAndTheirRestoreNeedsConsent(t *testing.T) {
-	asOperator(t, fakes.CSM16, func(o operator) {
+	onCSMCluster(t, fakes.CSM16, func(o operator) {
 		const dir = "/var/lib/redis"
 		redis := o.Machine("ncn-w002").AddService("redis", dir)
 		redis.Stop()
 		require.NoError(o.t, redis.Start())
 
-		code, out, progress := o.run("step", "backup", "ncn-w002", "--path", dir)
+		code, stdout, progress := o.run("step", "backup", "ncn-w002", "--path", dir)
 		require.Equal(o.t, exitOK, code)
-		require.Contains(o.t, out+progress, "inconsistent: "+dir)
+		require.Contains(o.t, stdout+progress, "inconsistent: "+dir)
 
-		_, out, _ = o.run("backups", "ncn-w002")
-		require.Regexp(o.t, `IN USE\n.* `+dir+`\n$`, out)
-		_, out, _ = o.run("backups", "ncn-w002", "-o", "json")
-		require.Regexp(o.t, `"inUse": \[\s*"`+dir+`"`, out)
+		_, stdout, _ = o.run("backups", "ncn-w002")
+		require.Regexp(o.t, `IN USE\n.* `+dir+`\n$`, stdout)
+		_, stdout, _ = o.run("backups", "ncn-w002", "-o", "json")
+		require.Regexp(o.t, `"inUse": \[\s*"`+dir+`"`, stdout)
 
 		redis.Stop()
-		advice := o.requireCode(exitRefused, "step restore ncn-w002")
-		command := o.findLine(advice, "inconsistent:"+dir)
-		o.requireCode(exitOK, strings.ReplaceAll(command, "REASON", "checked"))
+		advice := o.expectConfirmed(exitRefused, "step restore ncn-w002")
+		command := o.findCommand(advice, "inconsistent:"+dir)
+		o.expectConfirmed(exitOK, strings.ReplaceAll(command, "REASON", "checked"))
 	})
 }

@@ -22,35 +22,42 @@ func (f writerFunc) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// runWithConfirmHook is runOn, and calls meanwhile while the user reads what to confirm.
-func runWithConfirmHook(t *testing.T, l *lab.Lab, meanwhile func(), args ...string) (code int, said string) {
+// runWithConfirmHook is like runInLab, but calls meanwhile while the confirmation prompt is being
+// printed.
+func runWithConfirmHook(t *testing.T, l *lab.Lab, meanwhile func(), args ...string) (code int, stderr string) {
 	var all syncBuffer
 	var once sync.Once
-	stderr := writerFunc(func(text string) {
+	hook := writerFunc(func(text string) {
 		_, _ = all.Write([]byte(text))
 		if strings.Contains(text, "Disks to erase") {
 			once.Do(meanwhile)
 		}
 	})
+
 	args = append([]string{"--site", l.SiteFile()}, args...)
-	return run(t.Context(), args, strings.NewReader(""), io.Discard, stderr, noEnv), all.String()
+	return run(t.Context(), args, strings.NewReader(""), io.Discard, hook, noEnv), all.String()
 }
 
 func TestNodeTakenDuringConfirmation(t *testing.T) {
 	l := startLab(t, lab.Config{Workers: 2})
-	code, said := runWithConfirmHook(t, l, func() {
+	submitOtherJob := func() {
 		_, err := loadSite(t, l).Jobs().Submit(t.Context(), ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"ncn-w001"}})
 		require.NoError(t, err)
-	}, "rebuild", "ncn-w001", "--confirm", "ncn-w001")
-	require.Equal(t, exitLocked, code, said)
+	}
+
+	code, stderr := runWithConfirmHook(t, l, submitOtherJob, "rebuild", "ncn-w001", "--confirm", "ncn-w001")
+
+	require.Equal(t, exitLocked, code, stderr)
 	require.Empty(t, l.Cluster().Calls())
 }
 
 // The job keeps the disks that the user saw, so that the library refuses any others.
 func TestConfirmedDisksAreInTheSpec(t *testing.T) {
 	l := startLab(t, lab.Config{Workers: 3})
-	code, id, said := runOn(l, "rebuild", "ncn-w[001-002]", "--confirm", "lab:2", "--detach")
-	require.Equal(t, exitOK, code, said)
+
+	code, id, stderr := runInLab(l, "rebuild", "ncn-w[001-002]", "--confirm", "lab:2", "--detach")
+
+	require.Equal(t, exitOK, code, stderr)
 	status, err := loadSite(t, l).Jobs().Get(t.Context(), strings.TrimSpace(id))
 	require.NoError(t, err)
 	spec, err := job.SpecOf[ncn.Spec](status)
@@ -59,7 +66,7 @@ func TestConfirmedDisksAreInTheSpec(t *testing.T) {
 	for _, disks := range spec.ExpectedDisks {
 		require.Len(t, disks, 3)
 		for _, disk := range disks {
-			require.Contains(t, said, disk)
+			require.Contains(t, stderr, disk)
 		}
 	}
 }
@@ -77,9 +84,11 @@ func TestContinueJobOfAnOperation(t *testing.T) {
 	}
 	err := ncn.Reboot(ctx, s.Host("ncn-w001"))
 	require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err), err)
-	code, _, said := runOn(l, "drain", "ncn-w001", "--confirm", "ncn-w001")
-	require.Equal(t, exitLocked, code, said)
-	code, out, said := runOn(l, "continue", "ncn-w001")
-	require.Equal(t, exitOK, code, said)
-	require.Regexp(t, `(?m)^Job \S+: reboot done \(\S+\)$`, out)
+
+	code, _, stderr := runInLab(l, "drain", "ncn-w001", "--confirm", "ncn-w001")
+	require.Equal(t, exitLocked, code, stderr)
+
+	code, stdout, stderr := runInLab(l, "continue", "ncn-w001")
+	require.Equal(t, exitOK, code, stderr)
+	require.Regexp(t, `(?m)^Job \S+: reboot done \(\S+\)$`, stdout)
 }

@@ -26,6 +26,7 @@ const nightly = "unattended reboot --all --window 00:00-05:00"
 func TestUnattendedRebootsOnlyWhereNeeded(t *testing.T) {
 	onPlainCluster(t, fakes.Layout{Masters: 3, Workers: 3}, func(o operator) {
 		o.requestReboots("ncn-w002", "ncn-m003")
+
 		o.expectNoChange(exitOK, nightly+" --dry-run")
 		o.expect(exitOK, nightly)
 		require.Equal(o.t, []string{"ncn-m003", "ncn-w002"}, o.listRebooted())
@@ -34,12 +35,14 @@ func TestUnattendedRebootsOnlyWhereNeeded(t *testing.T) {
 		o.requestReboots("ncn-m001")
 		o.expect(exitOK, nightly+" --max-concurrent 2")
 
+		// A cordoned node is deferred, and counts against the limit of unavailable nodes.
 		o.Kubernetes().Cordon("ncn-w003", "ops")
 		o.requestReboots("ncn-w003")
 		o.expect(exitDeferred, nightly)
 		o.requestReboots("ncn-w001")
 		o.expect(exitDeferred, nightly)
 		require.Len(o.t, o.listRebooted(), 3)
+
 		o.expectNoChange(exitDeferred, nightly+" --max-unavailable 2 --dry-run")
 		o.expect(exitDeferred, nightly+" --max-unavailable 2")
 		require.Equal(o.t, []string{"ncn-m003", "ncn-w002", "ncn-m001", "ncn-w001"}, o.listRebooted())
@@ -75,9 +78,11 @@ func TestUnattendedFinishesItsInterruptedNode(t *testing.T) {
 		o.requestReboots("ncn-w001", "ncn-w002")
 		o.expect(exitFailed, nightly+" --timeout 2m")
 		require.Equal(o.t, []string{"ncn-w001"}, o.listRebooted())
-		time.Sleep(12 * time.Hour)
+
+		time.Sleep(12 * time.Hour) // outside the window
 		o.expectNoChange(exitNeedsAttention, nightly)
-		time.Sleep(12 * time.Hour)
+
+		time.Sleep(12 * time.Hour) // the next window
 		o.expect(exitOK, nightly)
 		require.Equal(o.t, []string{"ncn-w001", "ncn-w002"}, o.listRebooted())
 		require.Len(o.t, o.listJobs(), 2)
@@ -86,7 +91,7 @@ func TestUnattendedFinishesItsInterruptedNode(t *testing.T) {
 
 func TestAdviceUnblocksTheTimer(t *testing.T) {
 	lose := func(o operator, node string) { time.AfterFunc(time.Minute, o.Machine(node).PowerOff) }
-	for name, tt := range map[string]struct {
+	tests := map[string]struct {
 		node, advice string
 		halt         func(o operator, node string)
 	}{
@@ -117,7 +122,8 @@ func TestAdviceUnblocksTheTimer(t *testing.T) {
 			lose(o, node)
 			time.AfterFunc(12*time.Hour, func() { o.Kubernetes().RemoveNode(node) })
 		}},
-	} {
+	}
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			onPlainCluster(t, ordinaryCluster, func(o operator) {
 				const command = nightly + " --max-unavailable 2"
@@ -125,15 +131,18 @@ func TestAdviceUnblocksTheTimer(t *testing.T) {
 				tt.halt(o, tt.node)
 				o.passNight(command)
 				o.requestReboots("ncn-m002")
+
 				o.expectNoChange(exitNeedsAttention, command+" --dry-run")
-				code, next := o.runCommand(command)
+				code, next := o.runConfirmed(command)
 				require.Equal(o.t, exitNeedsAttention, code)
 				require.NotContains(o.t, o.listRebooted(), "ncn-w002")
 
-				o.runCommand(giveReasons(o.nextWith(tt.advice, next)))
+				o.runConfirmed(giveReasons(o.findCommand(next, tt.advice)))
 				o.passNight(command)
+
 				require.Contains(o.t, o.listRebooted(), "ncn-w002")
-				require.Equal(o.t, tt.node != "ncn-m001", slices.Contains(o.listRebooted(), "ncn-m002"), "the quorum")
+				hasAllMasters := tt.node != "ncn-m001" // otherwise, etcd cannot lose another one
+				require.Equal(o.t, hasAllMasters, slices.Contains(o.listRebooted(), "ncn-m002"))
 			})
 		})
 	}
@@ -146,19 +155,21 @@ func TestUnattendedSaysHowLongANodeHasWaited(t *testing.T) {
 		o.Kubernetes().Cordon("ncn-w001", "ops")
 		o.passNight(nightly)
 		time.Sleep(90 * time.Minute)
-		out, _ := o.expect(exitDeferred, nightly)
-		require.Contains(o.t, out, "ncn-w001 (for 1d)")
 
-		out, _ = o.expect(exitDeferred, nightly+" -o json")
+		stdout, _ := o.expect(exitDeferred, nightly)
+		require.Contains(o.t, stdout, "ncn-w001 (for 1d)")
+
+		stdout, _ = o.expect(exitDeferred, nightly+" -o json")
 		var result ncn.TimerResult
-		require.NoError(o.t, json.Unmarshal([]byte(out), &result))
+		require.NoError(o.t, json.Unmarshal([]byte(stdout), &result))
 		require.WithinDuration(o.t, began, result.Waiting[0].Since, time.Minute)
 	})
 }
 
 func TestUnattendedExecutesNoJobThatCanErase(t *testing.T) {
-	asOperator(t, fakes.CSM16, func(o operator) {
+	onCSMCluster(t, fakes.CSM16, func(o operator) {
 		o.detach("rebuild ncn-w001 --confirm ncn-w001 --label unattended=nightly")
+
 		o.expectNoChange(exitRefused, nightly)
 	})
 }
@@ -167,19 +178,20 @@ func TestUnattendedLeavesItsOwnNodeOut(t *testing.T) {
 	onPlainCluster(t, fakes.Layout{Masters: 1, Workers: 3}, func(o operator) {
 		o.site.LocalNode = "ncn-m001"
 		o.requestReboots("ncn-m001", "ncn-w002")
+
 		o.expect(exitDeferred, nightly)
 		require.Equal(o.t, []string{"ncn-w002"}, o.listRebooted())
 
 		o.Machine("ncn-m001").Reboot()
 		time.Sleep(time.Hour)
-		out, _ := o.expect(exitOK, nightly)
-		require.NotContains(o.t, out, "still waiting")
+		stdout, _ := o.expect(exitOK, nightly)
+		require.NotContains(o.t, stdout, "still waiting")
 		o.expectNoChange(exitOK, nightly)
 	})
 }
 
 // readShippedUnit returns the arguments of the service, and the timer's times of day in UTC.
-func readShippedUnit(t *testing.T) (args []string, calls []time.Duration) {
+func readShippedUnit(t *testing.T) (args []string, startTimes []time.Duration) {
 	unit, err := os.ReadFile("deploy/ncnctl-nightly.service")
 	require.NoError(t, err)
 	line := regexp.MustCompile(`(?m)^ExecStart=\S+ (.*) "(.*)"$`).FindStringSubmatch(string(unit))
@@ -190,42 +202,48 @@ func readShippedUnit(t *testing.T) (args []string, calls []time.Duration) {
 	for hour := range strings.SplitSeq(hours, ",") {
 		at, err := time.ParseDuration(hour + "h")
 		require.NoError(t, err)
-		calls = append(calls, at)
+		startTimes = append(startTimes, at)
 	}
-	return append(strings.Fields(line[1]), line[2]), calls
+	return append(strings.Fields(line[1]), line[2]), startTimes
 }
 
 func TestShippedUnitHasAValidCommand(t *testing.T) {
-	args, calls := readShippedUnit(t)
+	args, startTimes := readShippedUnit(t)
 	policy := parseArgs(t, args...).Unattended.Policy.toPolicy()
-	for _, at := range calls {
+
+	for _, at := range startTimes {
 		require.True(t, policy.MayStartAt(time.Unix(0, 0).Add(at)), "the timer fires outside the window, at %v", at)
 	}
 }
 
 func TestShippedUnitRebootsOneNodeAtATime(t *testing.T) {
-	args, calls := readShippedUnit(t)
+	args, startTimes := readShippedUnit(t)
 	onPlainCluster(t, ordinaryCluster, func(o operator) {
 		o.requestReboots("ncn-w001", "ncn-w002")
-		time.Sleep(calls[0])
+		time.Sleep(startTimes[0])
+
 		code, _, _ := o.run(args...)
+
 		require.Equal(o.t, exitOK, code)
 		hosts := o.listJobs()[0].Hosts
 		require.False(o.t, hosts[1].Started.Before(hosts[0].Ended))
 	})
 }
 
-// A closed pipe takes the way of Ctrl-C, and works in a bubble.
+// A closed pipe has the same effect as Ctrl-C, and also works in a bubble.
 func TestInterruptOfUnattendedFinishesItsNodeAndPausesNothing(t *testing.T) {
 	onPlainCluster(t, ordinaryCluster, func(o operator) {
 		o.requestReboots("ncn-w001", "ncn-w002")
+
 		code := run(o.t.Context(), strings.Fields(nightly), nil, io.Discard, io.Discard, noEnv, func(a *app) {
 			a.site = &site.Site{NCN: o.site, Journal: o.site.Journal}
 			time.AfterFunc(time.Minute, func() { a.pipeClosed <- struct{}{} })
 		})
+
 		require.Equal(o.t, exitPartial, code)
 		require.Empty(o.t, o.locks())
 		require.Equal(o.t, []string{"ncn-w001"}, o.listRebooted())
+
 		o.expect(exitOK, nightly)
 		require.Equal(o.t, []string{"ncn-w001", "ncn-w002"}, o.listRebooted())
 	})
@@ -235,7 +253,9 @@ func TestUnattendedGoesOnBesideAWorkerThatDiesDuringAReboot(t *testing.T) {
 	onPlainCluster(t, ordinaryCluster, func(o operator) {
 		o.requestReboots("ncn-w001", "ncn-w002", "ncn-w006")
 		time.AfterFunc(time.Minute, o.Machine("ncn-w002").PowerOff) // shares a StatefulSet with ncn-w001
+
 		o.expect(exitDeferred, nightly+" --max-unavailable 2")
+
 		require.Equal(o.t, []string{"ncn-w001", "ncn-w006"}, o.listRebooted())
 		require.Empty(o.t, o.locks())
 	})
@@ -246,7 +266,8 @@ func TestUnattendedStartsNoNodeAfterAFailureInAnotherJob(t *testing.T) {
 		const command = nightly + " --max-unavailable 2 --soak 20m"
 		o.requestReboots("ncn-w001", "ncn-w002")
 		o.refuseNode("ncn-w006", ncn.Return)
-		time.AfterFunc(5*time.Minute, func() { o.runCommand("reboot ncn-w006") })
+		time.AfterFunc(5*time.Minute, func() { o.runConfirmed("reboot ncn-w006") })
+
 		o.expect(exitDeferred, command)
 		o.expect(exitNeedsAttention, command)
 		require.Equal(o.t, []string{"ncn-w001", "ncn-w006"}, o.listRebooted())

@@ -14,23 +14,23 @@ import (
 )
 
 // interrupt presses Ctrl-C a minute into a command, and returns what the command has printed.
-func (o operator) interrupt(command string) (said string) {
-	var c backgroundCommand
-	c.start(o, command)
+func (o operator) interrupt(command string) (stderr string) {
+	var cmd backgroundCommand
+	cmd.start(o, command)
 	time.Sleep(time.Minute)
-	c.closePipe()
-	require.Equal(o.t, exitFailed, <-c.code, c.said.String())
-	o.t.Log(c.said.String())
-	return c.said.String()
+	cmd.closePipe()
+	require.Equal(o.t, exitFailed, <-cmd.code, cmd.stderr.String())
+	o.t.Log(cmd.stderr.String())
+	return cmd.stderr.String()
 }
 
 func TestConflictWithAnIdleJobOffersTheCancelCommand(t *testing.T) {
-	for _, verb := range []string{"continue", "cancel"} {
-		t.Run(verb, func(t *testing.T) {
+	for _, subcommand := range []string{"continue", "cancel"} {
+		t.Run(subcommand, func(t *testing.T) {
 			atTerminal(t, func(o operator) {
 				o.blockDNSEvictions()
 				interrupted := o.interrupt("reboot worker1 --confirm worker1")
-				command := verb + " " + o.newestJob().ID
+				command := subcommand + " " + o.newestJob().ID
 
 				_, _, conflict := o.run("reboot", "worker1", "--confirm", "worker1", "--drain-unmanaged", "default")
 				_, _, otherNode := o.run("reboot", "worker2", "--confirm", "worker2")
@@ -39,6 +39,7 @@ func TestConflictWithAnIdleJobOffersTheCancelCommand(t *testing.T) {
 				for _, output := range []string{interrupted, conflict, otherNode, shown} {
 					require.Contains(o.t, parseAdvice(output).commands(), command, output)
 				}
+
 				o.Kubernetes().RemoveBudget("kube-system", "dns")
 				o.expect(exitOK, command)
 				require.Empty(o.t, o.locks())
@@ -69,22 +70,23 @@ func TestPowerCommandForANodeOfAnotherJobHasAWayOut(t *testing.T) {
 			id := o.detach("reboot worker1 worker2 --confirm lab:2")
 			time.Sleep(time.Second)
 
-			_, said := o.expect(exitLocked, cycle)
+			_, stderr := o.expect(exitLocked, cycle)
 
-			o.expect(exitOK, o.findLine(parseAdvice(said).commands(), "skip "))
+			o.expect(exitOK, o.findCommand(parseAdvice(stderr).commands(), "skip "))
 			o.expect(exitOK, cycle)
 			require.Equal(o.t, lifecycle.StateOpen, o.getJob(id).State, "the job keeps its other node")
 		})
 	})
+
 	t.Run("the node hangs in its reboot", func(t *testing.T) {
 		atTerminal(t, func(o operator) {
 			_, exited := o.start("reboot worker2", "worker2")
 			time.Sleep(90 * time.Second)
 			o.Machine("worker2").Crash()
 
-			_, said := o.expect(exitLocked, "power on worker2")
+			_, stderr := o.expect(exitLocked, "power on worker2")
 
-			o.expect(exitOK, o.findLine(parseAdvice(said).commands(), "cancel "))
+			o.expect(exitOK, o.findCommand(parseAdvice(stderr).commands(), "cancel "))
 			<-exited
 			o.expect(exitOK, "power on worker2")
 		})
@@ -100,9 +102,9 @@ func TestDetachWarnsUnlessAServerTakesTheJob(t *testing.T) {
 					time.Sleep(time.Millisecond)
 				}
 
-				_, said := o.expect(exitOK, "reboot worker1 --confirm worker1 --detach --window 22:00-23:00")
+				_, stderr := o.expect(exitOK, "reboot worker1 --confirm worker1 --detach --window 22:00-23:00")
 
-				require.Equal(o.t, !hasServer, strings.Contains(said, "WARNING"))
+				require.Equal(o.t, !hasServer, strings.Contains(stderr, "WARNING"))
 			})
 		})
 	}
@@ -117,10 +119,11 @@ func TestRepairOfANightlyFailureInTheMorningSucceeds(t *testing.T) {
 		time.Sleep(8 * time.Hour)
 		o.refuseNode("", ncn.Return)
 
-		_, said := o.expect(exitOK, "continue "+o.newestJob().ID)
+		_, stderr := o.expect(exitOK, "continue "+o.newestJob().ID)
 
-		require.Contains(o.t, said, "next window")
+		require.Contains(o.t, stderr, "next window")
 		require.Empty(o.t, o.locks())
+
 		boot := o.Machine("worker2").BootID()
 		time.Sleep(16 * time.Hour)
 		o.expect(exitOK, nightly)
@@ -138,19 +141,20 @@ func TestScreenOfADrain(t *testing.T) {
 }
 
 func TestErrorWithoutAUsefulCommandSuggestsNone(t *testing.T) {
-	for name, err := range map[string]error{
+	tests := map[string]error{
 		"deadline":       context.DeadlineExceeded,
 		"invalid":        lifecycle.Invalid.Errorf("the port is in use"),
 		"mistyped image": lifecycle.Wrap(lifecycle.Precondition.Errorf("there is no such image"), "worker1"),
-	} {
+	}
+	for name, err := range tests {
 		t.Run(name, func(t *testing.T) {
-			var said syncBuffer
-			a := newApp(globalFlags{}, nil, strings.NewReader(""), &said, &said, noEnv)
+			var stderr syncBuffer
+			a := newApp(globalFlags{}, nil, strings.NewReader(""), &stderr, &stderr, noEnv)
 
 			a.printFailure(t.Context(), err)
 
-			require.Empty(t, parseAdvice(said.String()).commands())
-			require.NotRegexp(t, `\n\n$`, said.String())
+			require.Empty(t, parseAdvice(stderr.String()).commands())
+			require.NotRegexp(t, `\n\n$`, stderr.String())
 		})
 	}
 }
@@ -173,15 +177,15 @@ func TestFailedPowerOnPrintsItsCauseAndHintOnce(t *testing.T) {
 }
 
 func TestContinueDoesNotWarnOfANodeThatAnotherJobHasRepaired(t *testing.T) {
-	asOperator(t, fakes.CSM16, func(o operator) {
+	onCSMCluster(t, fakes.CSM16, func(o operator) {
 		o.failJobAt("ncn-w001", "backup", "rebuild ncn-w001")
 		id := o.newestJob().ID
-		o.requireCode(exitOK, "rebuild ncn-w001")
+		o.expectConfirmed(exitOK, "rebuild ncn-w001")
 
-		_, said := o.expect(exitOK, "continue "+id+" --confirm ncn-w001")
+		_, stderr := o.expect(exitOK, "continue "+id+" --confirm ncn-w001")
 
 		require.Equal(o.t, 2, o.Machine("ncn-w001").Generation())
-		require.NotContains(o.t, said, "may be erased")
+		require.NotContains(o.t, stderr, "may be erased")
 	})
 }
 
@@ -192,9 +196,9 @@ func TestFailedCheckMentionsItsWaiverOnce(t *testing.T) {
 				o.refuseNode("worker1", stage)
 				o.site.Checks[0].Waiver = ncn.Waivable
 
-				_, _, said := o.run("reboot", "worker1", "--confirm", "worker1", "--quiet")
+				_, _, stderr := o.run("reboot", "worker1", "--confirm", "worker1", "--quiet")
 
-				_, report, _ := strings.Cut(said, "Error:")
+				_, report, _ := strings.Cut(stderr, "Error:")
 				require.Equal(o.t, 1, strings.Count(report, "--waive "))
 				require.NotContains(o.t, report, "can be waived")
 			})
@@ -204,24 +208,25 @@ func TestFailedCheckMentionsItsWaiverOnce(t *testing.T) {
 
 func TestUnlockOfABootingNodeDoesNotSuggestForce(t *testing.T) {
 	atTerminal(t, func(o operator) {
-		o.requireCode(exitOK, "drain worker1")
-		o.requireCode(exitOK, "power off worker1")
-		o.requireCode(exitOK, "power on worker1")
+		o.expectConfirmed(exitOK, "drain worker1")
+		o.expectConfirmed(exitOK, "power off worker1")
+		o.expectConfirmed(exitOK, "power on worker1")
 
-		_, said := o.expect(exitRefused, "unlock worker1")
+		_, stderr := o.expect(exitRefused, "unlock worker1")
 
-		require.NotContains(o.t, said, "--force")
+		require.NotContains(o.t, stderr, "--force")
 	})
 }
 
 func TestSanitizeLine(t *testing.T) {
-	for name, c := range map[string]struct{ text, want string }{
+	tests := map[string]struct{ text, want string }{
 		"apt's progress":   {"Reading 5%\rReading 100%\r", "Reading 5% Reading 100%"},
 		"kubeadm's colors": {"\x1b[1;31merror\x1b[0m", "error"},
 		"cursor movement":  {"\x1b[2Aup", "\uFFFD[2Aup"},
-	} {
+	}
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			require.Equal(t, c.want, sanitizeLine(c.text))
+			require.Equal(t, tt.want, sanitizeLine(tt.text))
 		})
 	}
 }
@@ -233,8 +238,8 @@ func TestContinueThatAnotherJobBlocksOffersToCancelThatJob(t *testing.T) {
 		failed := o.newestJob().ID
 		other := o.detach("reboot worker2 --confirm worker2 --max-unavailable 2")
 
-		_, said := o.expect(exitLocked, "continue "+failed)
+		_, stderr := o.expect(exitLocked, "continue "+failed)
 
-		require.Contains(o.t, said, "ncnctl cancel "+other)
+		require.Contains(o.t, stderr, "ncnctl cancel "+other)
 	})
 }
