@@ -40,14 +40,8 @@ type tokenConfig struct {
 	CA  string `json:"ca,omitempty"`  // PEM file of CAs to trust when fetching the keys. Default: system roots
 }
 
-func loadConfig(path string) (c config, err error) {
-	text, err := os.ReadFile(path)
-	if err == nil {
-		err = yaml.UnmarshalStrict(text, &c)
-	}
-	if err == nil {
-		err = c.validate()
-	}
+func loadConfig(path string) (config, error) {
+	c, err := readAndValidateConfig(path)
 	if err != nil {
 		return c, lifecycle.Invalid.Errorf("%s: %w", path, err)
 	}
@@ -67,11 +61,22 @@ func loadConfig(path string) (c config, err error) {
 	return c, nil
 }
 
+func readAndValidateConfig(path string) (c config, err error) {
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return c, err
+	}
+	if err := yaml.UnmarshalStrict(text, &c); err != nil {
+		return c, err
+	}
+	return c, c.validate()
+}
+
 func (c config) validate() error {
 	hasTLS := c.TLS != nil
 	hasKeyPair := hasTLS && c.TLS.Cert != "" && c.TLS.Key != ""
 
-	for _, rule := range []struct {
+	rules := []struct {
 		isBroken bool
 		problem  string
 	}{
@@ -84,7 +89,8 @@ func (c config) validate() error {
 		{hasTLS && c.PlainHTTP, "set tls or plainHTTP, not both"},
 		{!hasTLS && !c.PlainHTTP && !isLoopback(c.Listen),
 			"tokens would reach " + c.Listen + " unencrypted; set tls, or plainHTTP if a gateway terminates TLS"},
-	} {
+	}
+	for _, rule := range rules {
 		if rule.isBroken {
 			return errors.New(rule.problem)
 		}
@@ -94,12 +100,13 @@ func (c config) validate() error {
 
 // checkBootPort returns an error if the boot listener would receive the requests that are meant for
 // the site's netboot installer.
-func (c config) checkBootPort(in *site.Installer) error {
-	if c.Boot == nil || in == nil || in.Netboot == nil {
+func (c config) checkBootPort(installer *site.Installer) error {
+	if c.Boot == nil || installer == nil || installer.Netboot == nil {
 		return nil
 	}
-	_, own, _ := net.SplitHostPort(c.Boot.Listen)
-	if _, port, _ := net.SplitHostPort(in.Netboot.ListenAddress()); port == own {
+
+	_, bootPort, _ := net.SplitHostPort(c.Boot.Listen)
+	if _, port, _ := net.SplitHostPort(installer.Netboot.ListenAddress()); port == bootPort {
 		return errors.New("boot.listen uses the same port as the site's installer.netboot; choose another port")
 	}
 	return nil

@@ -32,13 +32,15 @@ func (f *tlsFiles) loadTLSConfig(log *slog.Logger) (*tls.Config, error) {
 	}
 
 	var mu sync.Mutex
-	current, lastRead := &first, time.Now()
+	current := &first
+	lastRead := time.Now()
 	return &tls.Config{GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 		mu.Lock()
 		defer mu.Unlock()
 		if time.Since(lastRead) < certificateReloadInterval {
 			return current, nil
 		}
+
 		lastRead = time.Now()
 		if renewed, err := tls.LoadX509KeyPair(f.Cert, f.Key); err != nil {
 			log.Error("cannot reload the certificate; keeping the previous one", "error", err)

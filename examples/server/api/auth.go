@@ -40,6 +40,7 @@ func (s *Server) authorizeCall(call *apiCall, scopes []string) (Caller, error) {
 	if s.Authorize == nil {
 		return Caller{}, lifecycle.Unauthenticated.Errorf("the server has no authorizer; set api.Config.Authorize")
 	}
+
 	caller, err := s.Authorize(call.Request)
 	if lifecycle.KindOf(err) == lifecycle.Internal {
 		s.Log.Error("the authorizer failed", "id", call.ID, "error", err)
@@ -48,6 +49,7 @@ func (s *Server) authorizeCall(call *apiCall, scopes []string) (Caller, error) {
 	if err != nil {
 		return Caller{}, err
 	}
+
 	if !slices.ContainsFunc(scopes, caller.hasScope) {
 		return caller, lifecycle.Denied.Errorf("the caller needs the scope %s", strings.Join(scopes, " or "))
 	}

@@ -35,12 +35,16 @@ func bootContract() contract {
 	get := func(id, path, summary string, parameters ...parameter) route {
 		return route{id, "GET", path, nil, http.StatusOK, summary, handler{reply: fileType, parameters: parameters}}
 	}
+
 	const download = "/install/client/download/"
 	types := stringSchema("rpm", "deb", "tar", "tgz", "tar.gz")
 	arches := stringSchema("x86_64", "amd64", "aarch64", "arm64", "aarm64")
-	pkg, arch := parameter{"pkg", "The packaging system.", types}, parameter{"arch", "The architecture.", arches}
-	pkgType, pkgArch := parameter{"pkgtype", pkg.description, types}, parameter{"pkgarch", arch.description, arches}
+	pkg := parameter{"pkg", "The packaging system.", types}
+	arch := parameter{"arch", "The architecture.", arches}
+	pkgType := parameter{"pkgtype", pkg.description, types}
+	pkgArch := parameter{"pkgarch", arch.description, arches}
 	result := reflect.TypeFor[InstallResult]()
+
 	return contract{
 		Title: "Boot", Description: "Files that nodes fetch while they boot.", Prefixes: []string{"/api/v1"},
 		Codes: map[lifecycle.Kind]int{

@@ -164,6 +164,7 @@ func continueJob(ctx context.Context, jobs *job.Service, id string, decisions Jo
 	if len(decisions.Consent)+len(decisions.Waive) == 0 {
 		return jobs.Continue(ctx, id)
 	}
+
 	status, err := jobs.Get(ctx, id)
 	if err != nil {
 		return err

@@ -78,14 +78,22 @@ func (s *Session) UnmarshalJSON(text []byte) error {
 	}
 
 	wrong := crus.FieldErrors{}
-	for name, field := range map[string]any{
-		"failed_label": &s.FailedLabel, "starting_label": &s.StartingLabel, "upgrade_step_size": &s.UpgradeStepSize,
-		"upgrade_template_id": &s.UpgradeTemplateID, "upgrading_label": &s.UpgradingLabel,
+	targets := map[string]any{
+		"starting_label":        &s.StartingLabel,
+		"upgrading_label":       &s.UpgradingLabel,
+		"failed_label":          &s.FailedLabel,
+		"upgrade_step_size":     &s.UpgradeStepSize,
+		"upgrade_template_id":   &s.UpgradeTemplateID,
 		"workload_manager_type": &s.WorkloadManagerType,
-		"nodes":                 &s.Nodes, "partition": &s.Partition, "order": &s.Order,
-		"max_draining": &s.MaxDraining, "max_failed": &s.MaxFailed, "reboot_current": &s.RebootCurrent,
-		"expected_nodes": &s.ExpectedNodes,
-	} {
+		"nodes":                 &s.Nodes,
+		"partition":             &s.Partition,
+		"order":                 &s.Order,
+		"max_draining":          &s.MaxDraining,
+		"max_failed":            &s.MaxFailed,
+		"reboot_current":        &s.RebootCurrent,
+		"expected_nodes":        &s.ExpectedNodes,
+	}
+	for name, field := range targets {
 		value, ok := fields[name]
 		if !ok {
 			continue
@@ -96,12 +104,14 @@ func (s *Session) UnmarshalJSON(text []byte) error {
 			wrong[name] = []string{"the value has the wrong type"}
 		}
 	}
+
 	for name := range fields {
 		wrong[name] = []string{"the field is unknown"}
 	}
 	if s.WorkloadManagerType != "slurm" {
 		wrong["workload_manager_type"] = []string{"must be slurm"}
 	}
+
 	if len(wrong) > 0 {
 		return lifecycle.Invalid.Errorf("%w", wrong)
 	}

@@ -44,8 +44,8 @@ func summarizeCRUSSession(j job.Status) CrusStatus {
 
 	var selection crus.Selection
 	_ = json.Unmarshal(j.Facts, &selection)
-	left := len(selection.Hosts()) - len(selection.Nodes)
-	upgraded := j.Hosts[min(left, len(j.Hosts)):]
+	deferredAtStart := len(selection.Hosts()) - len(selection.Nodes)
+	upgraded := j.Hosts[min(deferredAtStart, len(j.Hosts)):]
 	steps := slices.Collect(slices.Chunk(upgraded, max(1, spec.UpgradeStepSize)))
 
 	for _, warning := range selection.Warnings {
@@ -63,6 +63,7 @@ func summarizeCRUSSession(j job.Status) CrusStatus {
 		}
 	}
 	s.addExceptionMessages(j.Hosts, selection)
+
 	if j.Canceled != "" {
 		s.State = crusDeleting
 	}
@@ -70,11 +71,17 @@ func summarizeCRUSSession(j job.Status) CrusStatus {
 		return s
 	}
 
-	s.State, s.Completed = crusReady, true
+	s.State = crusReady
+	s.Completed = true
+	s.addFinalMessages(j, len(steps))
+	return s
+}
+
+func (s *CrusStatus) addFinalMessages(j job.Status, stepCount int) {
 	switch {
 	case j.State == lifecycle.StateDone:
-		if spec.Order != crus.OrderAsFree {
-			s.addMessage("No nodes in step %d: moving to CLEANUP", len(steps))
+		if s.Order != crus.OrderAsFree {
+			s.addMessage("No nodes in step %d: moving to CLEANUP", stepCount)
 		}
 		s.addMessage("Upgrade Session Completed")
 	case j.State == lifecycle.StateDeferred:
@@ -85,7 +92,6 @@ func summarizeCRUSSession(j job.Status) CrusStatus {
 	default:
 		s.addMessage("Upgrade session halted: %s", cmp.Or(j.Halted, j.Message))
 	}
-	return s
 }
 
 func (s *CrusStatus) addMessage(format string, args ...any) {
@@ -99,6 +105,7 @@ func (s *CrusStatus) addExceptionMessages(nodes []job.HostStatus, selection crus
 	for _, e := range selection.Exceptions {
 		planned[e.Node] = e.String()
 	}
+
 	for _, h := range nodes {
 		note := planned[h.Name]
 		if isHostDone(h) || h.State == job.HostSkipped || h.Attempts > 1 {
@@ -127,26 +134,28 @@ func (s *CrusStatus) addFailureMessages(nodes []job.HostStatus) {
 	}
 }
 
-func (s *CrusStatus) addStepMessages(i int, nodes []job.HostStatus) {
+func (s *CrusStatus) addStepMessages(step int, nodes []job.HostStatus) {
 	if !slices.ContainsFunc(nodes, hasHostStarted) {
 		return
 	}
-	s.addMessage("Quiesce requested in step %d: moving to QUIESCING", i)
+
+	s.addMessage("Quiesce requested in step %d: moving to QUIESCING", step)
 	stage := "QUIESCING"
 	if slices.ContainsFunc(nodes, crus.HasBegunReboot) {
 		stage = "BOOTING"
-		s.addMessage("All nodes quiesced in step %d: moving to QUIESCED", i)
-		s.addMessage("Began the boot session for step %d: moving to BOOTING", i)
+		s.addMessage("All nodes quiesced in step %d: moving to QUIESCED", step)
+		s.addMessage("Began the boot session for step %d: moving to BOOTING", step)
 	}
+
 	switch failed := filterHosts(nodes, hasHostFailed); {
 	case slices.ContainsFunc(nodes, isHostRunning):
 	case len(failed) > 0:
 		s.addMessage("Processing step %d in stage %s failed - %d of %d nodes failed: %s",
-			i, stage, len(failed), len(nodes), describeFailures(failed))
+			step, stage, len(failed), len(nodes), describeFailures(failed))
 	case slices.ContainsFunc(nodes, isHostDone):
-		s.addMessage("The boot session for step %d completed: moving to BOOTED", i)
-		s.addMessage("Step %d boot session succeeded: moving to WLM_WAITING", i)
-		s.addMessage("All WLM returned to ready in step %d: advancing to step %d and moving to STARTING", i, i+1)
+		s.addMessage("The boot session for step %d completed: moving to BOOTED", step)
+		s.addMessage("Step %d boot session succeeded: moving to WLM_WAITING", step)
+		s.addMessage("All WLM returned to ready in step %d: advancing to step %d and moving to STARTING", step, step+1)
 	}
 }
 

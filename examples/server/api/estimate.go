@@ -20,7 +20,8 @@ func estimateTimeLeft(j job.Status, now time.Time) (left time.Duration, ok bool)
 	for _, h := range nodes {
 		if h.State == job.HostDone && !h.Idle {
 			took := h.Ended.Sub(h.Started)
-			all, byGroup[h.Group] = append(all, took), append(byGroup[h.Group], took)
+			all = append(all, took)
+			byGroup[h.Group] = append(byGroup[h.Group], took)
 		}
 	}
 	isProgressing := j.State == lifecycle.StateOpen && j.Paused == "" && j.Halted == "" && j.Canceled == ""
@@ -28,14 +29,16 @@ func estimateTimeLeft(j job.Status, now time.Time) (left time.Duration, ok bool)
 		return 0, false
 	}
 
-	overall, typical := medianDuration(all), map[string]time.Duration{}
+	overall := medianDuration(all)
+	typical := map[string]time.Duration{}
 	for group, times := range byGroup {
 		typical[group] = medianDuration(times)
 	}
 
 	queues := map[string][]time.Duration{} // remaining time per node; one queue per group if Serial
 	for _, h := range nodes {
-		queue, needs := "", cmp.Or(typical[h.Group], overall)
+		needs := cmp.Or(typical[h.Group], overall)
+		queue := ""
 		if j.Policy.Serial {
 			queue = h.Group
 		}

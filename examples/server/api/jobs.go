@@ -24,7 +24,8 @@ func (s *Server) jobServiceAsCaller(c *apiCall) *job.Service {
 // runOperationOnNode runs an operation on the node that the path names. It waits for the job to
 // finish and returns "ok", unless the client asked for an asynchronous response.
 func (s *Server) runOperationOnNode(c *apiCall, spec ncn.Spec) (string, error) {
-	spec.Hosts, spec.Role = []string{c.PathValue("hostname")}, ncn.AnyRole
+	spec.Hosts = []string{c.PathValue("hostname")}
+	spec.Role = ncn.AnyRole
 	hosts, err := s.Site.Hosts(c.Context(), spec.Hosts...)
 	if err != nil {
 		return "", err
@@ -106,6 +107,7 @@ func (r JobRequest) toConsent() (map[string]ncn.Consent, error) {
 		return nil, lifecycle.Invalid.Errorf(
 			"destroyOSDs requires exactly one node; accept osds in each node's consent")
 	}
+
 	osds := ncn.Consent{Accept: map[string]string{ncn.LossOSDs: "the request has destroyOSDs"}}
 	return ncn.Spec{Consent: map[string]ncn.Consent{r.Hosts[0]: osds}}.WithConsent(r.Consent).Consent, nil
 }
@@ -134,16 +136,24 @@ func (s *Server) newCreateJobHandler(op ncn.Op) handler {
 		}
 
 		if in.DryRun {
-			preview, err := s.Jobs.Preview(c.Context(), spec, job.AllowWaiting())
-			if err == nil {
-				err = cmp.Or(maskAuthErrorAsInternal(preview.Err()), advice.CheckNoneDeferred(preview))
-			}
-			status := preview.Job
-			c.Code, status.State, status.Labels = http.StatusOK, dryRunState, in.Labels
-			return status, err
+			return s.dryRunJob(c, spec, in.Labels)
 		}
 		return s.submitJobAndAccept(c, "/ncn/"+string(op), spec, job.WithLabels(in.Labels), job.JoinLate())
 	}).withIdempotencyKey().withExtraSuccessCode(http.StatusOK)
+}
+
+// dryRunJob responds with 200 and the preview of a job. A refused or deferred node is an error.
+func (s *Server) dryRunJob(c *apiCall, spec ncn.Spec, labels map[string]string) (job.Status, error) {
+	preview, err := s.Jobs.Preview(c.Context(), spec, job.AllowWaiting())
+	if err != nil {
+		return job.Status{}, err
+	}
+
+	c.Code = http.StatusOK
+	status := preview.Job
+	status.State = dryRunState
+	status.Labels = labels
+	return status, cmp.Or(maskAuthErrorAsInternal(preview.Err()), advice.CheckNoneDeferred(preview))
 }
 
 // idempotencyKey is the header defined by draft-ietf-httpapi-idempotency-key-header. The draft
@@ -154,7 +164,8 @@ const idempotencyKey = "Idempotency-Key"
 func (s *Server) submitJob(c *apiCall, spec job.Spec, opts ...job.Option) (string, error) {
 	if keys := c.Request.Header.Values(idempotencyKey); len(keys) > 0 {
 		id := strings.Trim(strings.Join(keys, ","), `"`)
-		spec, opts = s.withServerValuesOfJob(c, spec, id), append(opts, job.WithID(id))
+		spec = s.withServerValuesOfJob(c, spec, id)
+		opts = append(opts, job.WithID(id))
 	}
 	return s.jobServiceAsCaller(c).Submit(c.Context(), spec, opts...)
 }
@@ -171,6 +182,7 @@ func (s *Server) submitJobAndAccept(c *apiCall, path string, spec job.Spec, opts
 	if err != nil {
 		return job.Status{}, err
 	}
+
 	c.Accepted(path + "/" + id)
 	status, err := s.Jobs.Get(c.Context(), id, job.WithSteps)
 	redactJob(c, &status)
@@ -208,6 +220,7 @@ func (s *Server) newListJobsHandler(op ncn.Op) handler {
 		if err != nil {
 			return JobList{}, err
 		}
+
 		all = slices.DeleteFunc(all, func(j job.Status) bool { return !isJobOfOperation(j, op) })
 		for i := range all {
 			redactJob(c, &all[i])
@@ -222,11 +235,15 @@ func (s *Server) jobIDFromPath(c *apiCall, op ncn.Op) (string, error) {
 	if op != "" {
 		id = c.PathValue(string(op) + "_job_id")
 	}
+
 	status, err := s.Jobs.Get(c.Context(), id)
-	if err == nil && !isJobOfOperation(status, op) {
-		err = lifecycle.NotFound.Errorf("job %s is a different kind of job", id)
+	if err != nil {
+		return id, err
 	}
-	return id, err
+	if !isJobOfOperation(status, op) {
+		return id, lifecycle.NotFound.Errorf("job %s is a different kind of job", id)
+	}
+	return id, nil
 }
 
 func (s *Server) newGetJobHandler(op ncn.Op) handler {

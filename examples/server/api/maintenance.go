@@ -2,9 +2,7 @@ package api
 
 import (
 	"encoding/json"
-	"io"
 	"slices"
-	"strings"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/job"
@@ -83,6 +81,7 @@ func (s *Server) listMaintenanceSessionIDs(c *apiCall, _ none) (SessionIDs, erro
 	if err != nil {
 		return SessionIDs{}, err
 	}
+
 	ids := []string{}
 	for _, status := range slices.Backward(all) {
 		ids = append(ids, status.ID)
@@ -123,31 +122,19 @@ func (s *Server) getMaintenanceDetail(c *apiCall, _ none) (SessionDetail, error)
 	return SessionDetail{status.ID, maintenance.StateOf(status), redactSession(c, session), status}, nil
 }
 
-// newOptionalBodyHandler returns a handler for requests whose body may be missing, which means {}.
-func newOptionalBodyHandler[In, Out any](f func(*apiCall, In) (Out, error)) handler {
-	h := handle(f)
-	h.optional = true
-	call := h.call
-	h.call = func(c *apiCall) (any, error) {
-		if c.ContentLength == 0 {
-			c.Body = io.NopCloser(strings.NewReader("{}"))
-		}
-		return call(c)
-	}
-	return h
-}
-
 func (s *Server) updateMaintenanceSession(c *apiCall, change map[string]any) (SessionState, error) {
 	status, stored, err := s.maintenanceSessionFromPath(c)
 	if err != nil {
 		return SessionState{}, err
 	}
+
 	session := stored
 	body, _ := json.Marshal(change) // cannot fail: change was decoded from JSON
 	if err := session.Merge(body); err != nil {
 		return SessionState{}, err
 	}
 	session = restoreHiddenQueries(session, stored)
+
 	if err := s.jobServiceAsCaller(c).Update(c.Context(), status.ID, session); err != nil {
 		return SessionState{}, err
 	}

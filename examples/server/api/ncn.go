@@ -99,7 +99,8 @@ type ImageObject struct {
 
 func newAsyncCapableHandler[In any](f func(*apiCall, In) (string, error)) handler {
 	h := handle(f).withIdempotencyKey()
-	h.allowsAsync, h.otherCode = true, http.StatusAccepted
+	h.allowsAsync = true
+	h.otherCode = http.StatusAccepted
 	return h
 }
 

@@ -21,6 +21,7 @@ const securityScheme = "OAuth2Application"
 func (s *Server) buildOpenAPIDocument() object {
 	configured := slices.DeleteFunc(s.contracts(), s.isMissingKind)
 	document := contractsToOpenAPI("lifecycle", object{"url": cmp.Or(s.BasePath, "/")}, configured...)
+
 	scheme := object{"type": "http", "scheme": "bearer"}
 	if s.TokenURL != "" {
 		scheme = object{"type": "oauth2", "flows": object{"clientCredentials": object{
@@ -38,7 +39,8 @@ func (s *Server) buildOpenAPIDocument() object {
 // contractsToOpenAPI returns an OpenAPI document, derived from the Go types that the handlers use.
 // It uses version 3.0, because several client generators cannot read 3.1.
 func contractsToOpenAPI(title string, server object, contracts ...contract) object {
-	paths, named := map[string]object{}, schemaRegistry{}
+	paths := map[string]object{}
+	named := schemaRegistry{}
 	var tags []object
 	for _, c := range contracts {
 		description := c.Description
@@ -46,6 +48,7 @@ func contractsToOpenAPI(title string, server object, contracts ...contract) obje
 			description += " Also served under " + strings.Join(c.Prefixes, " and ") + "."
 		}
 		tags = append(tags, object{"name": c.Title, "description": description})
+
 		for _, r := range c.Routes {
 			if paths[r.Path] == nil {
 				paths[r.Path] = object{}
@@ -70,6 +73,7 @@ func (c *contract) openAPIOperation(r route, named schemaRegistry) object {
 		"operationId": r.ID, "summary": r.Summary, "tags": []string{c.Title}, "security": security,
 		"parameters": openAPIParameters(r), "responses": c.openAPIResponses(r, named),
 	}
+
 	if h := r.Handler; h.request != nil {
 		schema := named.schemaForType(h.request)
 		if h.requestSchema != nil {
@@ -89,7 +93,8 @@ type parameter struct {
 var pathParameter = regexp.MustCompile(`\{(\w+)\}`)
 
 func openAPIParameters(r route) []object {
-	all, declared := []object{}, slices.Clone(r.Handler.parameters)
+	all := []object{}
+	declared := slices.Clone(r.Handler.parameters)
 	add := func(in string, p parameter) {
 		all = append(all, object{
 			"name": p.name, "in": in, "required": in == "path", "description": p.description, "schema": p.schema,
@@ -123,12 +128,14 @@ func openAPIParameters(r route) []object {
 func (c *contract) openAPIResponses(r route, named schemaRegistry) object {
 	all := object{}
 	for _, code := range []int{r.Code, cmp.Or(r.Handler.otherCode, r.Code)} {
-		response, headers := object{"description": http.StatusText(code)}, object{}
+		response := object{"description": http.StatusText(code)}
 		if r.Handler.reply == fileType {
 			response["content"] = openAPIContent("*/*", object{"type": "string", "format": "binary"})
 		} else if r.Handler.reply != nil {
 			response["content"] = openAPIContent("application/json", named.schemaForType(r.Handler.reply))
 		}
+
+		headers := object{}
 		if len(r.Scopes) > 0 {
 			headers["X-Request-Id"] = object{"description": "The ID of the request.", "schema": stringSchema()}
 		}

@@ -82,23 +82,27 @@ func (s *Server) listJobSummaries(c *apiCall, _ none) (JobSummaries, error) {
 		reply.Damage = err.Error()
 	}
 	for _, j := range all {
-		summary := JobSummary{
-			ID: j.ID, Operation: j.Operation, State: j.State, Paused: j.Paused, Actor: j.Actor,
-			Activity: j.Activity, Owner: j.Owner, Began: j.Began, Counts: map[job.HostState]int{},
-		}
-		for _, h := range withoutJobPhases(j.Hosts) {
-			summary.FirstHost = cmp.Or(summary.FirstHost, h.Name)
-			summary.Nodes++
-		}
-		for _, h := range j.Hosts {
-			if h.Idle {
-				h.State = job.HostSkipped
-			}
-			summary.Counts[h.State]++
-		}
-		reply.Jobs = append(reply.Jobs, summary)
+		reply.Jobs = append(reply.Jobs, summarizeJob(j))
 	}
 	return reply, nil
+}
+
+func summarizeJob(j job.Status) JobSummary {
+	summary := JobSummary{
+		ID: j.ID, Operation: j.Operation, State: j.State, Paused: j.Paused, Actor: j.Actor,
+		Activity: j.Activity, Owner: j.Owner, Began: j.Began, Counts: map[job.HostState]int{},
+	}
+	for _, h := range withoutJobPhases(j.Hosts) {
+		summary.FirstHost = cmp.Or(summary.FirstHost, h.Name)
+		summary.Nodes++
+	}
+	for _, h := range j.Hosts {
+		if h.Idle {
+			h.State = job.HostSkipped
+		}
+		summary.Counts[h.State]++
+	}
+	return summary
 }
 
 func (s *Server) getJobProgress(c *apiCall, _ none) (JobProgress, error) {
@@ -116,6 +120,7 @@ func (s *Server) getJobProgress(c *apiCall, _ none) (JobProgress, error) {
 	p.Hints = help.Hints
 	p.Next = advice.Strings(slices.Concat(help.Details, help.Next)...)
 	p.Alternatives = slices.Concat(advice.Strings(slices.Concat(help.Alternatives...)...), s.listContinueRoutes(j))
+
 	p.Losses = listLosses(j)
 	if len(p.Losses) > 0 && j.State != lifecycle.StateOpen && j.State != lifecycle.StateDone {
 		p.Alternatives = append(p.Alternatives,
@@ -144,6 +149,7 @@ func (s *Server) listContinueRoutes(j job.Status) (routes []string) {
 	if _, err := s.controllableSpec(j); err != nil {
 		return nil
 	}
+
 	for _, a := range j.Advice {
 		if a.Remedy == job.RemedyContinue {
 			routes = append(routes, "POST "+s.BasePath+"/jobs/"+cmp.Or(a.Job, j.ID)+"/continue   # the same over HTTP")

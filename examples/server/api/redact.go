@@ -47,6 +47,7 @@ func redactSpec(kind string, text json.RawMessage) (_ json.RawMessage, isComplet
 	if err != nil {
 		return nil, false
 	}
+
 	spec = withoutServerValues(spec)
 	isComplete = true
 	for _, uses := range [][]ncn.Use{spec.Actions, spec.Checks} {
@@ -55,6 +56,7 @@ func redactSpec(kind string, text json.RawMessage) (_ json.RawMessage, isComplet
 			uses[i].Params = nil
 		}
 	}
+
 	text, _ = json.Marshal(spec) // the spec was read from JSON
 	return text, isComplete
 }
@@ -64,6 +66,7 @@ func redactSession(c *apiCall, session maintenance.Session) maintenance.Session 
 	if c.Caller.hasScope(Admin) {
 		return session
 	}
+
 	session.Metadata = nil
 	session.Actions = slices.Clone(session.Actions)
 	for i := range session.Actions {

@@ -40,6 +40,7 @@ func (s *Server) getRunProgress(c *apiCall, _ none) (RunProgress, error) {
 	if lifecycle.CheckRunID(id) != nil || s.Site.Journal == nil {
 		return RunProgress{}, unknown
 	}
+
 	records, err := s.Site.Journal.Records(c.Context(), id)
 	if err != nil {
 		return RunProgress{}, err
@@ -56,19 +57,28 @@ func (s *Server) getRunProgress(c *apiCall, _ none) (RunProgress, error) {
 	reply := RunProgress{ID: id, Host: run.Target, State: run.State, Steps: []StepProgress{}, Step: run.Step}
 	starts := findStepStartTimes(records)
 	for _, step := range run.Steps {
-		p := StepProgress{ID: step.ID, Summary: step.Summary, Effect: step.Effect, Help: step.Help, Label: step.Label()}
+		progress := StepProgress{
+			ID: step.ID, Summary: step.Summary, Effect: step.Effect, Help: step.Help, Label: step.Label(),
+		}
 		if owner == "" {
 			step.Blocker = ""
 		}
+
 		switch {
-		case step.Running && step.Begun:
-			p.Current, p.Started, p.Blocker = true, starts[step.ID], step.Blocker
 		case step.Running:
-			p.Current, p.Started, p.Blocker = true, run.Updated, step.Blocker
+			progress.Current = true
+			progress.Blocker = step.Blocker
+			progress.Started = run.Updated
+			if step.Begun {
+				progress.Started = starts[step.ID]
+			}
 		case step.Outcome != "":
-			p.Outcome, p.Started, p.Ended, p.Output = step.Outcome, starts[step.ID], step.Time, step.Message
+			progress.Outcome = step.Outcome
+			progress.Output = step.Message
+			progress.Started = starts[step.ID]
+			progress.Ended = step.Time
 		}
-		reply.Steps = append(reply.Steps, p)
+		reply.Steps = append(reply.Steps, progress)
 	}
 	return reply, nil
 }
@@ -76,9 +86,11 @@ func (s *Server) getRunProgress(c *apiCall, _ none) (RunProgress, error) {
 // findStepStartTimes returns the start time of each step's last attempt. It uses the time of the
 // preceding record, because a step may wait a long time before it writes its own first record.
 func findStepStartTimes(records []journal.Record) map[string]time.Time {
-	starts, hasIntent := map[string]time.Time{}, map[string]bool{}
 	isWait := func(r journal.Record) bool { return r.Type == journal.RecordWait }
 	records = slices.DeleteFunc(slices.Clone(records), isWait)
+
+	starts := map[string]time.Time{}
+	hasIntent := map[string]bool{}
 	for i, r := range records {
 		isIntent := r.Type == journal.RecordIntent
 		isResultWithoutIntent := r.Type == journal.RecordResult && !hasIntent[r.Step]

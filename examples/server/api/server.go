@@ -88,13 +88,13 @@ func (s *Server) Serve(ctx context.Context) error {
 // no data.
 func (s *Server) Handler() http.Handler {
 	mux := http.NewServeMux()
-	for _, c := range s.contracts() {
-		for _, r := range c.Routes {
-			if s.isMissingKind(c) {
-				r.Handler.call = func(*apiCall) (any, error) { return nil, c.notConfiguredError(lifecycle.NotFound) }
+	for _, api := range s.contracts() {
+		for _, route := range api.Routes {
+			if s.isMissingKind(api) {
+				route.Handler.call = func(*apiCall) (any, error) { return nil, api.notConfiguredError(lifecycle.NotFound) }
 			}
-			for _, prefix := range append([]string{""}, c.Prefixes...) {
-				mux.Handle(r.Method+" "+prefix+r.Path, s.newRouteHandler(c, r, prefix))
+			for _, prefix := range append([]string{""}, api.Prefixes...) {
+				mux.Handle(route.Method+" "+prefix+route.Path, s.newRouteHandler(api, route, prefix))
 			}
 		}
 	}
@@ -153,6 +153,7 @@ func setHeadersAndTrimSlash(next http.Handler) http.Handler {
 		w.Header().Set("Content-Type", "application/json")
 		w.Header().Set("X-Content-Type-Options", "nosniff")
 		w.Header().Set("Cache-Control", "no-store")
+
 		if path := strings.TrimSuffix(r.URL.Path, "/"); path != "" && path != r.URL.Path {
 			u := *r.URL
 			u.Path, u.RawPath = path, strings.TrimSuffix(u.RawPath, "/")
@@ -169,6 +170,7 @@ func setHeadersAndTrimSlash(next http.Handler) http.Handler {
 func (s *Server) CheckInventory(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
+
 	// Readiness probes call this often, and listing all nodes is expensive in a large cluster.
 	for _, name := range []string{"reboot", "rebuild"} {
 		switch _, err := s.Site.Inventory.Node(ctx, name); {

@@ -92,6 +92,7 @@ func (s *Server) admitSpec(requested job.Spec) (job.Spec, error) {
 	if !isForNodes {
 		return requested, nil
 	}
+
 	own, err := s.withServerValues(spec)
 	if err != nil {
 		return nil, err
@@ -101,6 +102,7 @@ func (s *Server) admitSpec(requested job.Spec) (job.Spec, error) {
 		// submitted.
 		spec.Docs = own.Docs
 	}
+
 	if err := s.checkFields(spec, ncn.Spec{Docs: own.Docs, GlobalData: own.GlobalData}); err != nil {
 		return nil, err
 	}
@@ -141,6 +143,7 @@ func (s *Server) withServerValuesOfJob(c *apiCall, requested job.Spec, id string
 	if !isForNodes {
 		return requested
 	}
+
 	spec.Docs, spec.GlobalData = first.Docs, first.GlobalData
 	return spec
 }
@@ -183,6 +186,7 @@ func (s *Server) submitSpec(c *apiCall, in SpecRequest) (job.Status, error) {
 	if err != nil {
 		return job.Status{}, err
 	}
+
 	status, err := s.submitJobAndAccept(c, "/jobs", spec, job.WithLabels(in.Labels))
 	return status, maskAuthErrorAsInternal(err)
 }
@@ -202,20 +206,21 @@ func (s *Server) previewSpec(c *apiCall, in SpecRequest) (JobPreview, error) {
 		return JobPreview{}, maskAuthErrorAsInternal(err)
 	}
 
-	p := JobPreview{
+	reply := JobPreview{
 		Cluster: s.Cluster, Request: in, Details: ncn.PreviewDetailsOf(preview), Schedule: preview.Schedule,
 		Job: preview.Job,
 	}
 	if refusal := preview.Err(); refusal != nil {
-		p.Refusal = refusal.Error()
+		reply.Refusal = refusal.Error()
 	}
-	p.Job.State = dryRunState
-	redactJob(c, &p.Job)
+	reply.Job.State = dryRunState
+	redactJob(c, &reply.Job)
+
 	if nodes, ok := preview.Spec.(ncn.Spec); ok {
 		preview.Spec = withoutServerValues(nodes)
 	}
-	p.Request.Spec, err = json.Marshal(preview.Spec)
-	return p, err
+	reply.Request.Spec, err = json.Marshal(preview.Spec)
+	return reply, err
 }
 
 // newSpecHandler documents the spec of each kind in the request's schema.

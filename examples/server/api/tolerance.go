@@ -39,13 +39,15 @@ type toleranceCache struct {
 }
 
 func (s *Server) getCachedFaultTolerance(c *apiCall, _ none) (ClusterTolerance, error) {
-	ctx, cache := c.Context(), &s.tolerance
+	ctx := c.Context()
+	cache := &s.tolerance
 	select {
 	case cache.lock <- struct{}{}:
 		defer func() { <-cache.lock }()
 	case <-ctx.Done():
 		return ClusterTolerance{}, fmt.Errorf("stopped while waiting for etcd and Ceph: %w", ctx.Err())
 	}
+
 	if !time.Now().Before(cache.expires) {
 		cache.response = s.fetchEtcdCephTolerance(ctx)
 		cache.expires = time.Now().Add(toleranceMaxAge)
@@ -57,6 +59,7 @@ func (s *Server) fetchEtcdCephTolerance(ctx context.Context) (t ClusterTolerance
 	// Other callers share the response, so this caller's cancellation must not affect it.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), toleranceTimeout)
 	defer cancel()
+
 	var wg sync.WaitGroup
 	if s.Site.Etcd != nil {
 		wg.Go(func() {

@@ -55,8 +55,10 @@ func New(c Config) *Verifier {
 	if len(c.Claims) == 0 {
 		c.Claims = []string{"scope"}
 	}
-	c.Admin, c.Read = cmp.Or(c.Admin, api.Admin), cmp.Or(c.Read, api.Read)
+	c.Admin = cmp.Or(c.Admin, api.Admin)
+	c.Read = cmp.Or(c.Read, api.Read)
 	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
+
 	return &Verifier{config: c, keys: keyCache{
 		url: c.Keys, client: cmp.Or(c.Client, http.DefaultClient), log: c.Log,
 	}}
@@ -81,6 +83,7 @@ func (v *Verifier) Authorize(r *http.Request) (api.Caller, error) {
 		return api.Caller{}, lifecycle.Unauthenticated.Errorf(
 			"the bearer token is missing; get one from the token URL in /openapi.json")
 	}
+
 	token, err := jose.ParseSignedCompact(strings.TrimSpace(text), algorithms)
 	if err != nil {
 		return api.Caller{}, lifecycle.Unauthenticated.Errorf(
@@ -124,6 +127,7 @@ func (v *Verifier) scopesFromClaims(claims map[string]any) (scopes []string) {
 	for _, path := range v.config.Claims {
 		values = append(values, readClaim(claims, path)...)
 	}
+
 	if slices.Contains(values, v.config.Admin) {
 		scopes = append(scopes, api.Admin)
 	}
@@ -147,6 +151,7 @@ func readClaim(claims map[string]any, path string) (words []string) {
 		}
 		return words
 	}
+
 	name, rest, _ := strings.Cut(path, ".")
 	if inner, ok := claims[name].(map[string]any); ok {
 		return readClaim(inner, rest)

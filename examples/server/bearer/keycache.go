@@ -46,7 +46,9 @@ type keySet struct {
 // verifySignatureWithRefresh returns the token's payload if one of the issuer's keys signed it.
 func (c *keyCache) verifySignatureWithRefresh(ctx context.Context, token *jose.JSONWebSignature) ([]byte, error) {
 	// Only one request refreshes stale keys, so that the others do not have to wait for the issuer.
-	if set := c.current.Load(); set != nil && time.Since(set.fetched) > maxKeyAge && c.fetching.TryLock() {
+	set := c.current.Load()
+	isStale := set != nil && time.Since(set.fetched) > maxKeyAge
+	if isStale && c.fetching.TryLock() {
 		c.refreshKeysUnlessRecent(ctx)
 		c.fetching.Unlock()
 	}
@@ -54,10 +56,12 @@ func (c *keyCache) verifySignatureWithRefresh(ctx context.Context, token *jose.J
 		return payload, nil
 	}
 
+	// The issuer may have a new key.
 	c.fetching.Lock()
 	c.refreshKeysUnlessRecent(ctx)
 	isUnreachable := c.lastErr != nil
 	c.fetching.Unlock()
+
 	if payload, ok := c.current.Load().verifySignature(token); ok {
 		return payload, nil
 	}
@@ -72,6 +76,7 @@ func (s *keySet) verifySignature(token *jose.JSONWebSignature) (payload []byte, 
 	if s == nil {
 		return nil, false
 	}
+
 	id := token.Signatures[0].Header.KeyID // the compact form has one signature
 	for _, key := range s.keys {
 		if id != "" && id != key.KeyID {
@@ -90,11 +95,13 @@ func (c *keyCache) refreshKeysUnlessRecent(ctx context.Context) {
 	if time.Since(c.lastAttempt) < minFetchInterval {
 		return
 	}
+
 	// The result is shared, so a client that disconnects must not cancel the fetch.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), fetchTimeout)
 	defer cancel()
 	keys, err := c.fetchKeys(ctx)
-	c.lastAttempt, c.lastErr = time.Now(), err
+	c.lastAttempt = time.Now()
+	c.lastErr = err
 	if err != nil {
 		c.log.ErrorContext(ctx, "the issuer's keys cannot be fetched", "error", err)
 		return
@@ -123,6 +130,7 @@ func (c *keyCache) fetchKeys(ctx context.Context) (keys []jose.JSONWebKey, err e
 	if set.Keys == nil {
 		return nil, errors.New(c.url + " returned no key set")
 	}
+
 	for _, text := range set.Keys {
 		var key jose.JSONWebKey // RFC 7517, section 5: keys of unknown types are ignored
 		if json.Unmarshal(text, &key) == nil && key.IsPublic() && key.Use != "enc" {

@@ -86,9 +86,11 @@ func (c *Collector) Observe(e lifecycle.Event) {
 // Describe implements [prometheus.Collector].
 func (c *Collector) Describe(out chan<- *prometheus.Desc) {
 	c.durations.Describe(out)
-	for _, d := range []*prometheus.Desc{
+
+	gauges := []*prometheus.Desc{
 		jobsDesc, armedDesc, needAttentionDesc, lockDesc, pendingDesc, waitingDesc, timerWaitDesc, successDesc,
-	} {
+	}
+	for _, d := range gauges {
 		out <- d
 	}
 }
@@ -96,12 +98,15 @@ func (c *Collector) Describe(out chan<- *prometheus.Desc) {
 // Collect implements [prometheus.Collector]. The gauges are at most 15 seconds old.
 func (c *Collector) Collect(out chan<- prometheus.Metric) {
 	c.durations.Collect(out)
+
 	c.mu.Lock()
 	if time.Since(c.lastRead) >= maxAge {
-		c.gauges, c.lastRead = c.readGauges(), time.Now()
+		c.gauges = c.readGauges()
+		c.lastRead = time.Now()
 	}
 	gauges := c.gauges
 	c.mu.Unlock()
+
 	for _, m := range gauges {
 		out <- m
 	}
@@ -120,6 +125,7 @@ func newGauge(d *prometheus.Desc, value int, labels ...string) prometheus.Metric
 func (c *Collector) readGauges() (all []prometheus.Metric) {
 	ctx, cancel := context.WithTimeout(context.Background(), readTimeout)
 	defer cancel()
+
 	readers := map[string]func(context.Context) ([]prometheus.Metric, error){
 		"jobs": c.countJobs, "runs_needing_attention": c.countRunsNeedingAttention,
 	}
@@ -167,6 +173,7 @@ func (c *Collector) countJobs(ctx context.Context) (gauges []prometheus.Metric, 
 		}
 		counts[kind][h.State]++
 	}
+
 	for kind, byState := range counts {
 		for state, count := range byState {
 			gauges = append(gauges, newGauge(jobsDesc, count, kind, string(state)))
@@ -210,22 +217,24 @@ func (c *Collector) listWaitingNodes(ctx context.Context) (gauges []prometheus.M
 	}
 
 	isListed := map[string]bool{"": true}
-	for _, h := range heads {
-		if timer, isKnown := c.timerOfJob[h.Run]; isKnown && isListed[timer] {
+	for _, head := range heads {
+		if timer, isKnown := c.timerOfJob[head.Run]; isKnown && isListed[timer] {
 			continue
 		}
-		s, err := c.jobs.Get(ctx, h.Run)
+
+		status, err := c.jobs.Get(ctx, head.Run)
 		if err != nil && !errors.Is(err, lifecycle.NotFound) { // NotFound means that the job was deleted
 			return nil, err
 		}
-		timer := s.Labels[ncn.TimerLabel]
-		c.timerOfJob[h.Run] = timer
+		timer := status.Labels[ncn.TimerLabel]
+		c.timerOfJob[head.Run] = timer
 		if isListed[timer] {
 			continue
 		}
+
 		isListed[timer] = true
-		for _, w := range ncn.WaitingNodes(s) {
-			gauges = append(gauges, newGauge(timerWaitDesc, int(w.Since.Unix()), timer, w.Node))
+		for _, waiting := range ncn.WaitingNodes(status) {
+			gauges = append(gauges, newGauge(timerWaitDesc, int(waiting.Since.Unix()), timer, waiting.Node))
 		}
 	}
 	return gauges, nil
@@ -236,6 +245,7 @@ func (c *Collector) countArmedNodes(ctx context.Context) ([]prometheus.Metric, e
 	if err != nil {
 		return nil, err
 	}
+
 	count := 0
 	for _, n := range nodes {
 		status, err := c.site.Installer.Status(ctx, n)
@@ -254,6 +264,7 @@ func (c *Collector) countRunsNeedingAttention(ctx context.Context) ([]prometheus
 	if err != nil {
 		return nil, err
 	}
+
 	count := 0
 	for host := range hosts {
 		last, err := c.findLastMutatingRun(ctx, host)
@@ -304,15 +315,16 @@ func (c *Collector) listManagementAndStuckHosts(ctx context.Context) (map[string
 // findLastMutatingRun returns a node's last run that may have changed it. Read-only and refused
 // runs are skipped, because they cannot have repaired the node.
 func (c *Collector) findLastMutatingRun(ctx context.Context, host string) (journal.RunSummary, error) {
-	for q := (journal.Query{Target: host, Limit: 4}); ; {
-		heads, err := c.site.Journal.Find(ctx, q)
+	query := journal.Query{Target: host, Limit: 4}
+	for {
+		heads, err := c.site.Journal.Find(ctx, query)
 		for _, h := range heads {
 			if !h.ReadOnly && h.State != lifecycle.StateRefused {
 				return h, h.Err
 			}
-			q.After = h.Run
+			query.After = h.Run
 		}
-		if len(heads) < q.Limit {
+		if len(heads) < query.Limit {
 			return journal.RunSummary{}, err
 		}
 	}

@@ -25,7 +25,7 @@ function check(holds: boolean, what: string) {
 async function until<State>(wanted: NoInfer<State>, read: () => Promise<{ state: State }>) {
   for (let minutes = 0; (await read()).state !== wanted; minutes++) {
     check(minutes < 600, `the state never became ${wanted}`);
-    await fetch(`${ORIGIN}/scene/minute`, { method: 'POST' });
+    await fetch(`${ORIGIN}/stage/minute`, { method: 'POST' });
   }
 }
 

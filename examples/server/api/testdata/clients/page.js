@@ -1,9 +1,9 @@
-// Follows the scenes of TestPageInChromium. Between two scenes, the server's clock stands still.
+// Follows the stages of TestPageInChromium. Between two stages, the server's clock stands still.
 import assert from 'node:assert/strict';
 import { withPage } from './browser.js';
 
 const { ORIGIN, BASE_PATH, SCREENSHOTS, HTML } = process.env;
-const play = (scene) => fetch(`${ORIGIN}/scene/${scene}`, { method: 'POST' });
+const play = (stage) => fetch(`${ORIGIN}/stage/${stage}`, { method: 'POST' });
 
 await withPage(ORIGIN, async (page) => {
   const see = (selector, hasText) => page.locator(selector, { hasText }).first().waitFor();
