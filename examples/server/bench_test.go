@@ -2,7 +2,6 @@ package main
 
 import (
 	"fmt"
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -24,10 +23,7 @@ func BenchmarkAgedJournal(b *testing.B) {
 			require.NoError(b, err)
 			defer l.Close()
 			require.NoError(b, scaletest.PointSiteAtOldJournal(b.Context(), l.SiteFile(), endedRuns))
-			text, err := os.ReadFile(l.ServerConfigPath())
-			require.NoError(b, err)
-			config := strings.Replace(string(text), "127.0.0.1:8080", "127.0.0.1:0", 1)
-			require.NoError(b, os.WriteFile(l.ServerConfigPath(), []byte(config), 0o600))
+			config := listenOnAnyPort(b, l)
 			cmd, url, _ := startServer(b, l.ServerConfigPath())
 			defer func() { _ = cmd.Process.Kill(); _ = cmd.Wait() }()
 
@@ -37,11 +33,12 @@ func BenchmarkAgedJournal(b *testing.B) {
 				at = at.AddDate(0, 0, 1)
 				const session = `{"hosts":["ncn-w001"],"state":"MAINTENANCE","workflow":"default","maintenance_at":%q}`
 				var response any
-				status := c.sendRequest("POST", "/v1/maintenance",
-					fmt.Sprintf(session, at.Format(time.RFC3339)), &response)
+				body := fmt.Sprintf(session, at.Format(time.RFC3339))
+				status := c.sendRequest("POST", "/v1/maintenance", body, &response)
 				require.Equal(b, 200, status, "%v", response)
 			}
 			post() // the server fetches the keys of the token's issuer
+
 			for b.Loop() {
 				post()
 			}

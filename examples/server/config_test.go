@@ -48,6 +48,7 @@ func writeCertificate(t *testing.T, dir string) (*tlsFiles, *x509.Certificate) {
 	require.NoError(t, err)
 	cert, err := x509.ParseCertificate(der)
 	require.NoError(t, err)
+
 	key, err := x509.MarshalPKCS8PrivateKey(private)
 	require.NoError(t, err)
 	return &tlsFiles{
@@ -57,7 +58,7 @@ func writeCertificate(t *testing.T, dir string) (*tlsFiles, *x509.Certificate) {
 }
 
 func TestTokensLeaveTheMachineUnencryptedOnlyOnRequest(t *testing.T) {
-	for text, isValid := range map[string]bool{
+	tests := map[string]bool{
 		`listen: "127.0.0.1:80"`:                                 true,
 		`listen: "[::1]:80"`:                                     true,
 		`listen: ":80"`:                                          false,
@@ -66,13 +67,19 @@ func TestTokensLeaveTheMachineUnencryptedOnlyOnRequest(t *testing.T) {
 		`listen: ":80", tls: {cert: c, key: k}`:                  true,
 		`listen: ":80", tls: {cert: c}`:                          false,
 		`listen: ":80", tls: {cert: c, key: k}, plainHTTP: true`: false,
-	} {
-		file := "{site: s, tokens: {issuers: [i], audience: a, keys: k}, " + text + "}"
-		if _, err := loadConfig(writeFile(t, t.TempDir(), "server.yaml", file)); isValid {
-			assert.NoError(t, err, text)
-		} else {
-			assert.ErrorIs(t, err, lifecycle.Invalid, text)
-		}
+	}
+	for text, isValid := range tests {
+		t.Run(text, func(t *testing.T) {
+			file := "{site: s, tokens: {issuers: [i], audience: a, keys: k}, " + text + "}"
+
+			_, err := loadConfig(writeFile(t, t.TempDir(), "server.yaml", file))
+
+			if isValid {
+				assert.NoError(t, err, text)
+			} else {
+				assert.ErrorIs(t, err, lifecycle.Invalid, text)
+			}
+		})
 	}
 }
 
@@ -88,8 +95,10 @@ func TestRenewedCertificateIsServed(t *testing.T) {
 			require.NoError(t, err)
 			return cert.Certificate[0]
 		}
+
 		writeFile(t, dir, "tls.key", "half written")
 		require.Equal(t, first.Raw, servedLater())
+
 		_, renewed := writeCertificate(t, dir)
 		require.Equal(t, renewed.Raw, servedLater())
 	})
@@ -105,6 +114,7 @@ func TestServerWithTLSAndAPrivateCA(t *testing.T) {
 		fmt.Fprintf(w, `{"keys": [%s]}`, key)
 	}))
 	defer keycloak.Close()
+
 	signer, err := jose.NewSigner(jose.SigningKey{Algorithm: jose.EdDSA, Key: private}, nil)
 	require.NoError(t, err)
 	token, err := jwt.Signed(signer).Claims(map[string]any{
@@ -139,6 +149,7 @@ func TestServerWithTLSAndAPrivateCA(t *testing.T) {
 		resp.Body.Close()
 		return resp.StatusCode
 	}
+
 	require.True(t, strings.HasPrefix(url, "https://"), url)
 	assert.Equal(t, http.StatusOK, get(url+"/ncn/rebuild"))
 	assert.Equal(t, http.StatusOK, get(url+"/metrics"))
@@ -149,11 +160,13 @@ func TestServerAnswersNodesForTheInstallerOfItsSite(t *testing.T) {
 	free, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	require.NoError(t, free.Close())
-	dir, address := t.TempDir(), free.Addr().String()
+	dir := t.TempDir()
+	address := free.Addr().String()
 	writeFile(t, dir, "site.yaml", `{cluster: c, inventory: file, nodes: {n1: {role: worker, addr: 192.0.2.1}},
   kubeconfig: k, ssh: {key: k, knownHosts: k}, journal: journal, backups: backups,
   installer: {join: self, netboot: {url: "http://`+address+`", root: ., image: debian/12, ownLogin: true}}}`)
 	const settings = `site: site.yaml, listen: "127.0.0.1:0", tokens: {issuers: [i], audience: a, keys: "https://k"}`
+
 	colliding := writeFile(t, dir, "both.yaml", `{`+settings+`, boot: {listen: "`+address+`", root: ., nodes: .}}`)
 	err = runServer(t.Context(), colliding, lifecycle.Interrupts{})
 	require.ErrorIs(t, err, lifecycle.Invalid)
@@ -165,6 +178,7 @@ func TestServerAnswersNodesForTheInstallerOfItsSite(t *testing.T) {
 		resp, err := http.Get("http://" + address + "/boot/ipxe")
 		return err == nil && resp.Body.Close() == nil && resp.StatusCode == http.StatusOK
 	}, time.Minute, 10*time.Millisecond)
+
 	require.NoError(t, cmd.Process.Signal(os.Interrupt))
 	<-log
 	require.NoError(t, cmd.Wait())

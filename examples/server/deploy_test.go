@@ -25,6 +25,7 @@ func TestManifestConfiguresTheServer(t *testing.T) {
 	}
 	_, cert := writeCertificate(t, filepath.Join(dir, "tls"))
 	writeFile(t, dir, "access/ca.crt", encodePEM("CERTIFICATE", cert.Raw))
+
 	granted := map[string]bool{}
 	for document := range strings.SplitSeq(string(text), "\n---\n") {
 		var object struct {
@@ -53,6 +54,7 @@ func TestManifestConfiguresTheServer(t *testing.T) {
 	s, err := site.Load(c.Site)
 	require.NoError(t, err)
 	defer s.Close()
+
 	used := map[string]bool{}
 	for _, secret := range s.File.Secrets {
 		used[secret.Namespace+"/"+secret.Name] = true
@@ -72,6 +74,8 @@ func TestDocumentedSettingsLoad(t *testing.T) {
 	require.NoError(t, err)
 	example := regexp.MustCompile("(?s)```yaml\n(.*?)```").FindSubmatch(text)
 	require.NotNil(t, example)
+
 	_, err = loadConfig(writeFile(t, t.TempDir(), "server.yaml", string(example[1])))
+
 	require.NoError(t, err)
 }

@@ -26,8 +26,8 @@ import (
 
 const asServer = "LIFECYCLE_TEST_SERVER"
 
-// patience bounds every wait of a test: 20 rebuilds take 30 s on two busy cores.
-const patience = 5 * time.Minute
+// waitTimeout bounds every wait of a test: 20 rebuilds take 30 s on two busy cores.
+const waitTimeout = 5 * time.Minute
 
 // TestMain makes this binary the server, for tests that kill it.
 func TestMain(m *testing.M) {
@@ -45,14 +45,24 @@ type client struct {
 	token string
 }
 
-// startServer runs the server as a process of its own. The channel has the rest of its log when the
-// server has ended.
+// listenOnAnyPort changes the lab's server configuration to use a free port, and returns its text.
+func listenOnAnyPort(t testing.TB, l *lab.Lab) string {
+	text, err := os.ReadFile(l.ServerConfigPath())
+	require.NoError(t, err)
+	text = bytes.Replace(text, []byte("127.0.0.1:8080"), []byte("127.0.0.1:0"), 1)
+	require.NoError(t, os.WriteFile(l.ServerConfigPath(), text, 0o600))
+	return string(text)
+}
+
+// startServer runs the server in a child process, and returns its URL. The channel receives the
+// rest of the log when the server exits.
 func startServer(t testing.TB, file string) (*exec.Cmd, string, <-chan string) {
 	cmd := exec.CommandContext(t.Context(), os.Args[0])
 	cmd.Env = append(os.Environ(), asServer+"="+file)
 	out, err := cmd.StderrPipe()
 	require.NoError(t, err)
 	require.NoError(t, cmd.Start())
+
 	lines := bufio.NewScanner(out)
 	for lines.Scan() {
 		var line struct{ Msg, URL string }
@@ -77,6 +87,7 @@ func (c client) sendRequest(method, path, body string, into any) int {
 	req, err := http.NewRequestWithContext(c.t.Context(), method, c.url+path, strings.NewReader(body))
 	require.NoError(c.t, err)
 	req.Header.Set("Authorization", "Bearer "+c.token)
+
 	resp, err := http.DefaultClient.Do(req)
 	require.NoError(c.t, err)
 	defer resp.Body.Close()
@@ -94,11 +105,7 @@ func TestKilledServerContinuesItsJobs(t *testing.T) {
 	l, err := lab.Start(t.Context(), lab.Config{Dir: dir, Masters: 1, Workers: nodes, Speed: 1000})
 	require.NoError(t, err)
 	defer l.Close()
-	text, err := os.ReadFile(l.ServerConfigPath())
-	require.NoError(t, err)
-	file := filepath.Join(dir, "test.yaml")
-	text = bytes.Replace(text, []byte("127.0.0.1:8080"), []byte("127.0.0.1:0"), 1)
-	require.NoError(t, os.WriteFile(file, text, 0o600))
+	config := listenOnAnyPort(t, l)
 	site, err := os.ReadFile(l.SiteFile())
 	require.NoError(t, err)
 	require.NoError(t, os.WriteFile(l.SiteFile(), fmt.Appendf(site, "limits: {maxUnavailable: %d}\n", nodes/2), 0o600))
@@ -117,8 +124,8 @@ func TestKilledServerContinuesItsJobs(t *testing.T) {
 		return errors.New("the server was killed")
 	}, nil)
 
-	cmd, url, _ := startServer(t, file)
-	c := client{t, url, fetchToken(t, dir, string(text))}
+	cmd, url, _ := startServer(t, l.ServerConfigPath())
+	c := client{t, url, fetchToken(t, dir, config)}
 	jobs := map[string]string{} // by host
 	for i := range nodes {
 		host := fmt.Sprintf("ncn-w%03d", i+1)
@@ -126,21 +133,22 @@ func TestKilledServerContinuesItsJobs(t *testing.T) {
 		require.Equal(t, 202, c.sendRequest("POST", "/ncn/rebuild", `{"hosts":["`+host+`"]}`, &status))
 		jobs[host] = status.ID
 	}
+
 	var unfinished string
 	select {
 	case unfinished = <-restoring:
-	case <-time.After(patience):
+	case <-time.After(waitTimeout):
 		require.Fail(t, "no node was installed")
 	}
 	require.NoError(t, cmd.Process.Kill())
 	_ = cmd.Wait()
 	l.Cluster().OnCall(nil, nil)
 	release()
-	var log <-chan string
 
-	cmd, c.url, log = startServer(t, file)
+	var log <-chan string
+	cmd, c.url, log = startServer(t, l.ServerConfigPath())
 	for _, id := range jobs {
-		for end := time.Now().Add(patience); ; time.Sleep(20 * time.Millisecond) {
+		for end := time.Now().Add(waitTimeout); ; time.Sleep(20 * time.Millisecond) {
 			var status job.Status
 			require.Equal(t, 200, c.sendRequest("GET", "/ncn/rebuild/"+id, "", &status))
 			if status.State == "done" {
@@ -150,11 +158,13 @@ func TestKilledServerContinuesItsJobs(t *testing.T) {
 			require.True(t, time.Now().Before(end), "the job does not end: %v", status)
 		}
 	}
-	for _, n := range l.Nodes()[1:] {
+
+	for _, n := range l.Nodes()[1:] { // the first node is the master
 		require.Equal(t, 2, n.Generation, "%s was installed once", n.Name)
 		require.False(t, n.Armed, n.Name)
 	}
 	require.Empty(t, l.Violations())
+
 	require.NoError(t, cmd.Process.Signal(os.Interrupt))
 	rest := <-log
 	require.Contains(t, rest, "stopping at the next safe point")
@@ -168,6 +178,7 @@ func fetchToken(t testing.TB, dir, config string) string {
 	require.NoError(t, err)
 	var secrets map[string]struct{ Username, Password string }
 	require.NoError(t, json.Unmarshal(text, &secrets))
+
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, url,
 		strings.NewReader("grant_type=client_credentials"))
 	require.NoError(t, err)
@@ -176,6 +187,7 @@ func fetchToken(t testing.TB, dir, config string) string {
 	resp, err := http.DefaultClient.Do(req)
 	require.NoError(t, err)
 	defer resp.Body.Close()
+
 	var response struct {
 		Token string `json:"access_token"`
 	}

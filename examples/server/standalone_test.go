@@ -1,10 +1,8 @@
 package main
 
 import (
-	"bytes"
 	"io"
 	"net/http"
-	"os"
 	"strings"
 	"testing"
 	"time"
@@ -22,18 +20,15 @@ func serveStandaloneLab(t *testing.T) (*lab.Lab, client) {
 	l, err := lab.Start(t.Context(), lab.Config{Dir: dir, Standalone: 3, Speed: 1000})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, l.Close()) })
-	text, err := os.ReadFile(l.ServerConfigPath())
-	require.NoError(t, err)
-	text = bytes.Replace(text, []byte("127.0.0.1:8080"), []byte("127.0.0.1:0"), 1)
-	require.NoError(t, os.WriteFile(l.ServerConfigPath(), text, 0o600))
+	config := listenOnAnyPort(t, l)
 
 	cmd, url, _ := startServer(t, l.ServerConfigPath())
 	t.Cleanup(func() { _ = cmd.Wait() }) // the test's context kills it
-	return l, client{t, url, fetchToken(t, dir, string(text))}
+	return l, client{t, url, fetchToken(t, dir, config)}
 }
 
 func (c client) awaitJob(id string) job.Status {
-	for end := time.Now().Add(patience); ; time.Sleep(20 * time.Millisecond) {
+	for end := time.Now().Add(waitTimeout); ; time.Sleep(20 * time.Millisecond) {
 		var status job.Status
 		require.Equal(c.t, 200, c.sendRequest("GET", "/jobs/"+id+"/detail", "", &status))
 		if status.State != lifecycle.StateOpen {
@@ -61,6 +56,7 @@ func TestFenixSessionWithoutKubernetes(t *testing.T) {
 
 	require.Equal(t, 200, c.sendRequest("GET", "/v1/maintenance/"+session.ID, "", &session))
 	require.Equal(t, "MAINTENANCE_DONE", session.State, status.Message)
+
 	var actions []string
 	for _, host := range status.Hosts {
 		for _, step := range host.Steps {
@@ -70,6 +66,7 @@ func TestFenixSessionWithoutKubernetes(t *testing.T) {
 		}
 	}
 	require.Equal(t, []string{"prepare", "patch_os", "patch_os", "patch_os", "finalize"}, actions)
+
 	for _, m := range l.Cluster().Machines() {
 		patched, _ := m.ReadFile("/etc/patch_os")
 		require.Contains(t, string(patched), "bundle=kernel", m.Name())

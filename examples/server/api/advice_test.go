@@ -23,73 +23,62 @@ import (
 
 // newServerWithAction has the action "flash", which copies its parameters to its step.
 func newServerWithAction(t *testing.T, flash func(context.Context) error) embeddedServer {
-	e := newEmbeddedServer(t, fakes.Layout{Masters: 1, Workers: 3}, newFlashAction(func(t ncn.Task) []lifecycle.Step {
+	srv := newEmbeddedServer(t, fakes.Layout{Masters: 1, Workers: 3}, newFlashAction(func(t ncn.Task) []lifecycle.Step {
 		args, _ := json.Marshal(t.Params)
 		return []lifecycle.Step{{Effect: lifecycle.Idempotent, Args: args, Do: flash}}
 	}))
-	e.serveJobs(t)
-	return e
-}
-
-func newServerWithFailingAction(t *testing.T) embeddedServer {
-	return newServerWithAction(t, failToFlash)
-}
-
-func failToFlash(context.Context) error { return lifecycle.Internal.Errorf("bad checksum") }
-
-// sendAndWait sends a request as administrator, and returns the newest job when it has ended.
-func (e embeddedServer) sendAndWait(t *testing.T, method, path, body string) job.Status {
-	reply := e.sendRequest(api.Admin, method, "/lifecycle"+path, body)
-	require.Less(t, reply.Code, 300, reply.Body)
-	status, err := e.Jobs.Wait(t.Context(), getJSON[api.JobSummaries](t, e, "/jobs").Jobs[0].ID)
-	require.NoError(t, err)
-	return status
+	srv.serveJobs(t)
+	return srv
 }
 
 // newServerWithFailingBoot has an action "flash" that works. The advice for a failed rebuild
 // is a new job with that action.
 func newServerWithFailingBoot(t *testing.T) embeddedServer {
-	e := newServerWithAction(t, func(context.Context) error { return nil })
-	e.world.OnCall(func(c fakes.Call) error {
+	srv := newServerWithAction(t, func(context.Context) error { return nil })
+	srv.cluster.OnCall(func(c fakes.Call) error {
 		if c.By.Step == "power-on" {
 			return lifecycle.Internal.Errorf("injected")
 		}
 		return nil
 	}, nil)
-	return e
+	return srv
 }
 
 func TestReaderSeesNoParametersOfAFailedJob(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		e := newServerWithFailingBoot(t)
-		id := e.sendAndWait(t, "POST", "/ncn/rebuild",
+		srv := newServerWithFailingBoot(t)
+
+		id := srv.sendAndWait(t, "POST", "/ncn/rebuild",
 			`{"hosts": ["ncn-w001"], "actions": [{"name": "flash", "params": {"a": "canary"}}]}`).ID
-		e.sendAndWait(t, "POST", "/jobs/"+id+"/continue", "")
-		e.requireHiddenFromReaders(t, id, "/ncn/rebuild/"+id)
+		srv.sendAndWait(t, "POST", "/jobs/"+id+"/continue", "")
+
+		srv.requireHiddenFromReaders(t, id, "/ncn/rebuild/"+id)
 	})
 }
 
 func TestReaderSeesNoMetadataOfAFailedSession(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		e := newServerWithFailingBoot(t)
-		id := e.sendAndWait(t, "POST", "/v1/maintenance", `{"hosts": ["ncn-w001"], "state": "MAINTENANCE",
+		srv := newServerWithFailingBoot(t)
+		id := srv.sendAndWait(t, "POST", "/v1/maintenance", `{"hosts": ["ncn-w001"], "state": "MAINTENANCE",
 			"maintenance_at": "1999-01-01 00:00:00", "workflow": "rebuild",
 			"actions": [{"plugin": "flash", "type": "host", "metadata": {"a": "canary"}}]}`).ID
-		e.sendAndWait(t, "PUT", "/v1/maintenance/"+id, "")
-		detail := "/v1/maintenance/" + id + "/detail"
-		e.requireHiddenFromReaders(t, id, detail)
+		srv.sendAndWait(t, "PUT", "/v1/maintenance/"+id, "")
 
-		e.sendAndWait(t, "PUT", "/v1/maintenance/"+id, `{"metadata": {"release": "Rocky"}}`)
-		assert.NotContains(t, e.sendRequest(api.Admin, "GET", "/lifecycle"+detail, "").Body.String(),
+		detail := "/v1/maintenance/" + id + "/detail"
+		srv.requireHiddenFromReaders(t, id, detail)
+
+		srv.sendAndWait(t, "PUT", "/v1/maintenance/"+id, `{"metadata": {"release": "Rocky"}}`)
+		assert.NotContains(t, srv.sendRequest(api.Admin, "GET", "/lifecycle"+detail, "").Body.String(),
 			`"remedy":"submit"`, "a new job would lack the session's metadata")
 	})
 }
 
-// requireHiddenFromReaders checks that only administrators see "canary": at path, in the request
-// and the advice.
+// requireHiddenFromReaders checks that no route shows "canary" to a reader. An administrator must
+// see it twice at path: in the spec, and in the advice.
 func (e embeddedServer) requireHiddenFromReaders(t *testing.T, id, path string) {
 	require.Equal(t, 2, strings.Count(e.sendRequest(api.Admin, "GET", "/lifecycle"+path, "").Body.String(), "canary"))
 	require.Contains(t, string(getJSON[json.RawMessage](t, e, path)), "flash")
+
 	for _, c := range e.Contracts() {
 		for _, r := range c.Routes {
 			reply := e.sendRequest(api.Read, r.Method, "/lifecycle"+pathValue.ReplaceAllString(r.Path, id), "")
@@ -100,11 +89,13 @@ func (e embeddedServer) requireHiddenFromReaders(t *testing.T, id, path string) 
 
 func TestJobThatLeftANodeCordonedIsNotShownAsDone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		e := newServerWithFailingAction(t)
-		id := e.sendAndWait(t, "POST", "/ncn/reboot", `{"hosts": ["ncn-w001"], "actions": [{"name": "flash"}]}`).ID
-		e.sendAndWait(t, "POST", "/jobs/"+id+"/hosts/ncn-w001/skip", testReason)
-		e.sendAndWait(t, "POST", "/jobs/"+id+"/continue", "")
-		shown := getJSON[api.JobProgress](t, e, "/jobs/"+id).Job
+		srv := newServerWithAction(t, func(context.Context) error { return lifecycle.Internal.Errorf("bad checksum") })
+		id := srv.sendAndWait(t, "POST", "/ncn/reboot", `{"hosts": ["ncn-w001"], "actions": [{"name": "flash"}]}`).ID
+
+		srv.sendAndWait(t, "POST", "/jobs/"+id+"/hosts/ncn-w001/skip", testReason)
+		srv.sendAndWait(t, "POST", "/jobs/"+id+"/continue", "")
+
+		shown := getJSON[api.JobProgress](t, srv, "/jobs/"+id).Job
 		require.Equal(t, job.HostSkipped, shown.Hosts[0].State)
 		require.Equal(t, lifecycle.StateFailed, shown.State)
 		require.Contains(t, shown.Message, "ncn-w001")
@@ -113,18 +104,21 @@ func TestJobThatLeftANodeCordonedIsNotShownAsDone(t *testing.T) {
 
 func TestComputeUpgradeSaysHowToReturnDrainedNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		e := newEmbeddedServer(t, fakes.Layout{Compute: 2})
-		e.createComputeGroups()
-		e.serveJobs(t)
-		id, err := e.Jobs.Submit(t.Context(), crus.Spec{
+		srv := newEmbeddedServer(t, fakes.Layout{Compute: 2})
+		srv.createComputeGroups()
+		srv.serveJobs(t)
+		id, err := srv.Jobs.Submit(t.Context(), crus.Spec{
 			StartingLabel: "starting", UpgradingLabel: "upgrading", FailedLabel: "failed",
 			UpgradeStepSize: 1, UpgradeTemplateID: "cos", WorkloadManagerType: "slurm",
 		})
 		require.NoError(t, err)
 		time.Sleep(10 * time.Second) // virtual time, less than a boot
-		status, err := e.Jobs.Get(t.Context(), id, job.WithSteps)
+
+		status, err := srv.Jobs.Get(t.Context(), id, job.WithSteps)
 		require.NoError(t, err)
-		help := advice.Render(status, false, func(args ...string) string { return strings.Join(args, " ") })
+		const isDirJournal = false
+		help := advice.Render(status, isDirJournal, func(args ...string) string { return strings.Join(args, " ") })
+
 		require.Contains(t, fmt.Sprint(help.Alternatives), "[cancel "+id)
 	})
 }

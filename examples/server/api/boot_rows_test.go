@@ -30,17 +30,15 @@ import (
 
 const leafUID = "c1bf1574-9d72-4105-bce9-e07a3d79cb69"
 
-// ignitionConfig is a config whose hostname tells where it came from.
+// ignitionConfig returns a config with a file that names the config's source.
 func ignitionConfig(from string) string {
 	return `{"ignition":{"version":"3.4.0"},"storage":{"files":[{"path":"/etc/from","contents":{"source":"data:,` +
 		from + `"}}]}}`
 }
 
-// newBootFixture serves nodes that boot. The client's address is that of the node "leaf".
-func newBootFixture(t *testing.T) *serverFixture {
-	dir := t.TempDir()
-	remote := serveRemoteConfigs(t, dir)
-	host := strings.TrimPrefix(remote.URL, "https://")
+// writeBootFiles writes the inventory, the content and the password hash of a boot server. Two
+// nodes get their Ignition configs from host.
+func writeBootFiles(t *testing.T, dir, host string) {
 	var packed bytes.Buffer
 	rpm, err := rpmpack.NewRPM(rpmpack.RPMMetaData{Name: "kit", Version: "1.0", Release: "1", Arch: "x86_64"})
 	require.NoError(t, err)
@@ -48,7 +46,8 @@ func newBootFixture(t *testing.T) *serverFixture {
 	require.NoError(t, rpm.Write(&packed))
 	hash, err := passhash.Hash(lifecycle.NewSecret("correct horse"))
 	require.NoError(t, err)
-	for name, text := range map[string]string{
+
+	files := map[string]string{
 		"nodes/nodes.yaml": "nodes:\n" +
 			"  - {name: leaf, uid: " + leafUID + ", addresses: [127.0.0.1], arch: x86_64, attributes: {_boot_config: " +
 			"'ztp:leaf.sh', _ignition: local.ign}}\n" +
@@ -69,33 +68,46 @@ func newBootFixture(t *testing.T) *serverFixture {
 		"boot/clientpkgs/deb/kit_1.0_arm64.deb":      "deb for ARM",
 		"boot/clientpkgs/tar/done-1.0.x86_64.tar.gz": "tar",
 		"hash": hash.Reveal(),
-	} {
+	}
+	for name, text := range files {
 		name = filepath.Join(dir, name)
 		require.NoError(t, os.MkdirAll(filepath.Dir(name), 0o755))
 		require.NoError(t, os.WriteFile(name, []byte(text), 0o644))
 	}
+}
+
+// newBootFixture runs a boot server. The test's own address belongs to the node "leaf".
+func newBootFixture(t *testing.T) *serverFixture {
+	dir := t.TempDir()
+	remote := serveRemoteConfigs(t, dir)
+	writeBootFiles(t, dir, strings.TrimPrefix(remote.URL, "https://"))
+
 	loopback := []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
-	b := site.Boot{Root: filepath.Join(dir, "boot"), Nodes: filepath.Join(dir, "nodes"), Sources: []string{"127.0.0.1"},
-		Private:  loopback,
-		Password: filepath.Join(dir, "hash")}
-	cfg, nodes, err := b.BuildServerConfig(t.Context(), slog.New(slog.DiscardHandler))
+	boot := site.Boot{
+		Root: filepath.Join(dir, "boot"), Nodes: filepath.Join(dir, "nodes"), Password: filepath.Join(dir, "hash"),
+		Sources: []string{"127.0.0.1"}, Private: loopback,
+	}
+	cfg, nodes, err := boot.BuildServerConfig(t.Context(), slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
 	require.NoError(t, nodes.Load(t.Context()))
-	egress := bootsrv.Egress{Hosts: b.Sources, Private: loopback}
+
+	// Replace the sources with equivalent ones that trust the test server's certificate.
+	egress := bootsrv.Egress{Hosts: boot.Sources, Private: loopback}
 	trust := &tls.Config{
 		RootCAs: remote.Client().Transport.(*http.Transport).TLSClientConfig.RootCAs, MinVersion: tls.VersionTLS12,
 	}
-	cfg.Sources = map[string]bootsrv.Source{ // the same, but for whom they trust
+	cfg.Sources = map[string]bootsrv.Source{
 		"https":     bootsrv.NewURLSource(bootsrv.URLConfig{Egress: egress, TLS: trust}),
 		"git+https": gitsource.New(gitsource.Config{Egress: egress, TLS: trust}),
 	}
+
 	server := bootsrv.New(cfg)
 	web := httptest.NewServer(server)
 	t.Cleanup(func() {
 		web.Close()
 		require.NoError(t, server.Close(context.Background()))
 	})
-	return &serverFixture{url: web.URL, root: b.Root}
+	return &serverFixture{url: web.URL, root: boot.Root}
 }
 
 // serveRemoteConfigs serves a config as a file, and another in a Git repository.
@@ -103,6 +115,7 @@ func serveRemoteConfigs(t *testing.T, dir string) *httptest.Server {
 	if _, err := exec.LookPath("git"); err != nil {
 		t.Skip("git is not installed")
 	}
+
 	repo := filepath.Join(dir, "work")
 	git := func(args ...string) string {
 		cmd := exec.CommandContext(t.Context(), "git", args...)
@@ -113,12 +126,14 @@ func serveRemoteConfigs(t *testing.T, dir string) *httptest.Server {
 		require.NoError(t, err, string(out))
 		return strings.TrimSpace(string(out))
 	}
+
 	require.NoError(t, os.MkdirAll(repo, 0o755))
 	require.NoError(t, os.WriteFile(filepath.Join(repo, "node.ign"), []byte(ignitionConfig("git")), 0o644))
 	git("init", "--quiet", "--initial-branch=main")
 	git("add", ".")
 	git("commit", "--quiet", "--message=Configs")
 	git("clone", "--quiet", "--bare", ".", "../repo.git")
+
 	mux := http.NewServeMux()
 	mux.HandleFunc("/url.ign", func(w http.ResponseWriter, _ *http.Request) {
 		_, _ = io.WriteString(w, ignitionConfig("url"))
@@ -134,9 +149,9 @@ func serveRemoteConfigs(t *testing.T, dir string) *httptest.Server {
 
 // expectBody checks that a path has exactly that body, and the same below /api/v1.
 func expectBody(path, body string) rowCheck {
-	return func(t require.TestingT, r *serverFixture) {
+	return func(t require.TestingT, srv *serverFixture) {
 		for _, prefix := range []string{"", "/api/v1"} {
-			response := r.sendRequest("", "GET", prefix+path, "")
+			response := srv.sendRequest("", "GET", prefix+path, "")
 			require.Equal(t, 200, response.code, "%s: %s", path, response.body)
 			require.Equal(t, strings.TrimSpace(body), response.body, path)
 		}
@@ -144,17 +159,17 @@ func expectBody(path, body string) rowCheck {
 }
 
 func allChecks(checks ...rowCheck) rowCheck {
-	return func(t require.TestingT, r *serverFixture) {
+	return func(t require.TestingT, srv *serverFixture) {
 		for _, f := range checks {
-			f(t, r)
+			f(t, srv)
 		}
 	}
 }
 
 // expectInstaller checks which installer is chosen for a query.
 func expectInstaller(query, match string) rowCheck {
-	return func(t require.TestingT, r *serverFixture) {
-		response := r.sendRequest("", "GET", "/install/client/installer"+query, "")
+	return func(t require.TestingT, srv *serverFixture) {
+		response := srv.sendRequest("", "GET", "/install/client/installer"+query, "")
 		require.Equal(t, 200, response.code, response.body)
 		require.Contains(t, response.body, "#!/bin/sh")
 		require.Equal(t, match, response.header.Get("X-Installer-Match"))
@@ -163,21 +178,22 @@ func expectInstaller(query, match string) rowCheck {
 
 func bootRows() map[string]rowCheck {
 	const download = "/install/client/download"
-	ignited := func(uid, from string) rowCheck {
-		return func(t require.TestingT, r *serverFixture) {
-			response := r.sendRequest("", "GET", "/ignition/"+uid, "")
+	expectIgnition := func(uid, from string) rowCheck {
+		return func(t require.TestingT, srv *serverFixture) {
+			response := srv.sendRequest("", "GET", "/ignition/"+uid, "")
 			require.Equal(t, 200, response.code, response.body)
 			require.Contains(t, response.body, "data:,"+from)
 		}
 	}
-	converted := func(t require.TestingT, r *serverFixture) {
-		response := r.sendRequest("", "GET", download+"/tar/kit", "")
+	checkConversion := func(t require.TestingT, srv *serverFixture) {
+		response := srv.sendRequest("", "GET", download+"/tar/kit", "")
 		require.Equal(t, 200, response.code, response.body)
 		require.True(t, strings.HasPrefix(response.body, "\x1f\x8b"), "a gzip file")
-		kept, err := filepath.Glob(filepath.Join(r.root, "clientpkgs/tar/kit*"))
+		kept, err := filepath.Glob(filepath.Join(srv.root, "clientpkgs/tar/kit*"))
 		require.NoError(t, err)
 		require.Len(t, kept, 1, "stored for the next client")
 	}
+
 	return map[string]rowCheck{
 		"boot-time | GET /kickstart/<NAME>": allChecks(expectBody("/kickstart/ks.cfg", "text\nreboot\n"),
 			expectStatus("/kickstart/none.cfg", 404)),
@@ -186,32 +202,32 @@ func bootRows() map[string]rowCheck {
 		`boot-time | _boot_config "ztp:<script>"`: expectBody("/ztp/script",
 			"#!/bin/sh\n# CUMULUS-AUTOPROVISIONING\nexit 0\n"),
 		"boot-time | GET /ignition/bin": expectBody("/ignition/bin", "the binary"),
-		"boot-time | GET /ignition/<UID>": allChecks(ignited(leafUID, "file"),
+		"boot-time | GET /ignition/<UID>": allChecks(expectIgnition(leafUID, "file"),
 			expectStatus("/ignition/none", 404)),
-		"boot-time | _ignition: URL":          ignited("by-url", "url"),
-		"boot-time | _ignition: git repo URL": ignited("by-git", "git"),
-		"boot-time | _ignition: local file":   ignited(leafUID, "file"),
+		"boot-time | _ignition: URL":          expectIgnition("by-url", "url"),
+		"boot-time | _ignition: git repo URL": expectIgnition("by-git", "git"),
+		"boot-time | _ignition: local file":   expectIgnition(leafUID, "file"),
 		"boot-time | GET /install/head/scyld-install": expectBody("/install/head/scyld-install",
 			"#!/bin/sh\necho join\n"),
-		"boot-time | POST /install/password": func(t require.TestingT, r *serverFixture) {
+		"boot-time | POST /install/password": func(t require.TestingT, srv *serverFixture) {
 			for password, code := range map[string]int{"correct horse": 200, "wrong": 401} {
-				response := r.sendRequest("", "POST", "/install/password", `{"admin_pass":"`+password+`"}`)
+				response := srv.sendRequest("", "POST", "/install/password", `{"admin_pass":"`+password+`"}`)
 				require.Equal(t, code, response.code, response.body)
 			}
 		},
-		"boot-time | GET /install/repo": func(t require.TestingT, r *serverFixture) {
+		"boot-time | GET /install/repo": func(t require.TestingT, srv *serverFixture) {
 			var repo struct {
 				Success bool
 				Data    struct{ Name string }
 			}
-			require.NoError(t, json.Unmarshal([]byte(r.sendRequest("", "GET", "/install/repo", "").body), &repo))
+			require.NoError(t, json.Unmarshal([]byte(srv.sendRequest("", "GET", "/install/repo", "").body), &repo))
 			require.True(t, repo.Success)
 			require.Equal(t, "cw", repo.Data.Name)
 		},
 		"boot-time | GET /install/client/installer, pre-installation script": func(
-			t require.TestingT, r *serverFixture,
+			t require.TestingT, srv *serverFixture,
 		) {
-			require.Contains(t, r.sendRequest("", "GET", "/install/client/installer", "").body,
+			require.Contains(t, srv.sendRequest("", "GET", "/install/client/installer", "").body,
 				"install/client/installer?cpu=$cpu&os=$os&pkg=$pkg")
 		},
 		"boot-time | cpu=": allChecks(expectInstaller("?cpu=x86_64", "cpu=x86_64 os=rhel pkg=rpm"),
@@ -224,8 +240,8 @@ func bootRows() map[string]rowCheck {
 		"boot-time | best match when some are left out": expectInstaller("?os=rhel",
 			"cpu=x86_64 os=rhel pkg=rpm"),
 		"boot-time | GET /install/client/download/<PKGSYS>/<NAME>": expectBody(download+"/deb/kit", "deb"),
-		"boot-time | text, no envelope; public": func(t require.TestingT, r *serverFixture) {
-			response := r.sendRequest("", "GET", "/kickstart/ks.cfg", "")
+		"boot-time | text, no envelope; public": func(t require.TestingT, srv *serverFixture) {
+			response := srv.sendRequest("", "GET", "/kickstart/ks.cfg", "")
 			require.True(t, strings.HasPrefix(response.header.Get("Content-Type"), "text/plain"))
 			require.Equal(t, "text\nreboot", response.body)
 		},
@@ -237,24 +253,25 @@ func bootRows() map[string]rowCheck {
 			expectBody(download+"/tar.gz/done", "tar"), expectBody(download+"/kit?arch=arm64", "rpm for ARM")),
 		"client downloads | pkgarch, aliases, default x86_64": allChecks(expectBody(download+"/deb/kit", "deb"),
 			expectBody(download+"/deb/amd64/kit", "deb"), expectBody(download+"/deb/arm64/kit", "deb for ARM")),
-		"client downloads | ?pkg= ?arch=, /api/v1/download": func(t require.TestingT, r *serverFixture) {
-			response := r.sendRequest("", "GET", "/api/v1/download/kit?pkg=deb&arch=arm64", "")
+		"client downloads | ?pkg= ?arch=, /api/v1/download": func(t require.TestingT, srv *serverFixture) {
+			response := srv.sendRequest("", "GET", "/api/v1/download/kit?pkg=deb&arch=arm64", "")
 			require.Equal(t, "deb for ARM", response.body)
 		},
-		"client downloads | rpm converted to tar and stored": converted,
-		"client downloads | several head nodes": func(t require.TestingT, r *serverFixture) {
-			converted(t, r) // what one head node stores is in the content that all of them serve
-			again := bootsrv.New(bootsrv.Config{Content: bootsrv.NewDir(r.root)})
-			defer again.Close(context.Background())
+		"client downloads | rpm converted to tar and stored": checkConversion,
+		"client downloads | several head nodes": func(t require.TestingT, srv *serverFixture) {
+			checkConversion(t, srv) // stores the package in the shared content directory
+
+			otherHead := bootsrv.New(bootsrv.Config{Content: bootsrv.NewDir(srv.root)})
+			defer otherHead.Close(context.Background())
 			w := httptest.NewRecorder()
-			again.ServeHTTP(w, httptest.NewRequest(http.MethodGet, download+"/tar/kit", nil))
+			otherHead.ServeHTTP(w, httptest.NewRequest(http.MethodGet, download+"/tar/kit", nil))
 			require.Equal(t, 200, w.Code)
 		},
 	}
 }
 
 func expectStatus(path string, code int) rowCheck {
-	return func(t require.TestingT, r *serverFixture) {
-		require.Equal(t, code, r.sendRequest("", "GET", path, "").code, path)
+	return func(t require.TestingT, srv *serverFixture) {
+		require.Equal(t, code, srv.sendRequest("", "GET", path, "").code, path)
 	}
 }

@@ -54,6 +54,7 @@ func newWorkspace(t *testing.T) *workspace {
 	require.NoError(t, err)
 	packages := filepath.Join(cache, "ncnkit-lifecycle", "clients", "node_modules")
 	require.DirExists(t, packages, "run `bash internal/test/itest/install.sh` from the root of the repository")
+
 	w := &workspace{t.TempDir(), []string{
 		"BASE_PATH=/lifecycle", "REDOCLY_TELEMETRY=off", "REDOCLY_SUPPRESS_UPDATE_NOTICE=true",
 	}}
@@ -80,7 +81,10 @@ func (w *workspace) runNode(t *testing.T, args ...string) bool {
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "node", args...)
-	cmd.Dir, cmd.Env, cmd.WaitDelay = w.dir, append(os.Environ(), w.env...), 10*time.Second
+	cmd.Dir = w.dir
+	cmd.Env = append(os.Environ(), w.env...)
+	cmd.WaitDelay = 10 * time.Second
+
 	out, err := cmd.CombinedOutput()
 	return assert.NoError(t, err, "%s\n%s", args, out)
 }
@@ -94,17 +98,20 @@ func (w *workspace) saveDocuments(t *testing.T) {
 	}
 }
 
-// scenes change the cluster, or let time pass. A script plays one with POST /scene/NAME.
-type scenes map[string]func()
+// stages change the cluster, or let time pass. A script triggers one with POST /stage/NAME.
+type stages map[string]func()
 
 // runAgainstBubble runs a script against a server in a bubble of synctest. The bubble's clock
 // stands still between the script's requests, so what the script sees does not depend on its speed.
-func (w *workspace) runAgainstBubble(t *testing.T, script string, setUp func(*testing.T) (embeddedServer, scenes)) {
-	requests, ended := make(chan func(http.Handler)), make(chan struct{})
+func (w *workspace) runAgainstBubble(t *testing.T, script string, setUp func(*testing.T) (embeddedServer, stages)) {
+	requests := make(chan func(http.Handler))
+	ended := make(chan struct{})
 	web := httptest.NewServer(http.HandlerFunc(func(out http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
-		in, reply := httptest.NewRequest(r.Method, r.RequestURI, bytes.NewReader(body)), httptest.NewRecorder()
+		in := httptest.NewRequest(r.Method, r.RequestURI, bytes.NewReader(body))
+		reply := httptest.NewRecorder()
 		in.Header = r.Header
+
 		responded := make(chan struct{})
 		select {
 		case requests <- func(h http.Handler) { defer close(responded); h.ServeHTTP(reply, in) }:
@@ -112,10 +119,12 @@ func (w *workspace) runAgainstBubble(t *testing.T, script string, setUp func(*te
 		case <-ended:
 			reply.Code = http.StatusGone
 		}
+
 		maps.Copy(out.Header(), reply.Header())
 		out.WriteHeader(reply.Code)
 		_, _ = out.Write(reply.Body.Bytes())
 	}))
+
 	w.env = append(w.env, "ORIGIN="+web.URL)
 	scriptEnded := make(chan struct{})
 	go func() { defer close(scriptEnded); w.runNode(t, script) }()
@@ -123,12 +132,13 @@ func (w *workspace) runAgainstBubble(t *testing.T, script string, setUp func(*te
 
 	synctest.Test(t, func(t *testing.T) {
 		time.Sleep(time.Until(time.Date(2026, time.March, 3, 8, 0, 0, 0, time.UTC)))
-		e, all := setUp(t)
-		e.serveJobs(t)
+		srv, all := setUp(t)
+		srv.serveJobs(t)
 		mux := http.NewServeMux()
-		mux.Handle("/lifecycle/", e.handler)
-		mux.HandleFunc("POST /scene/{name}",
+		mux.Handle("/lifecycle/", srv.handler)
+		mux.HandleFunc("POST /stage/{name}",
 			func(_ http.ResponseWriter, r *http.Request) { all[r.PathValue("name")]() })
+
 		for {
 			select {
 			case serve := <-requests:
@@ -141,83 +151,82 @@ func (w *workspace) runAgainstBubble(t *testing.T, script string, setUp func(*te
 	})
 }
 
-func (e embeddedServer) createComputeGroups() {
-	compute := e.world.Compute()
-	compute.CreateGroup("starting", compute.Nodes()...)
-	compute.CreateGroup("upgrading")
-	compute.CreateGroup("failed")
-	compute.CreateBOSTemplate("cos", "starting")
-}
-
 func TestRedoclyFindsNoError(t *testing.T) {
-	w := newWorkspace(t)
-	w.saveDocuments(t)
-	w.runNode(t, "node_modules/.bin/redocly", "lint", "--extends", "recommended", "api.json", "boot.json")
+	work := newWorkspace(t)
+	work.saveDocuments(t)
+
+	work.runNode(t, "node_modules/.bin/redocly", "lint", "--extends", "recommended", "api.json", "boot.json")
 }
 
 func TestGeneratedClientSendsTheFlows(t *testing.T) {
-	w := newWorkspace(t)
-	w.saveDocuments(t)
+	work := newWorkspace(t)
+	work.saveDocuments(t)
+
 	for _, name := range []string{"api", "boot"} {
-		require.True(t, w.runNode(t, "node_modules/.bin/openapi-typescript", name+".json", "--output", name+".ts"))
+		require.True(t, work.runNode(t, "node_modules/.bin/openapi-typescript", name+".json", "--output", name+".ts"))
 	}
-	require.True(t, w.runNode(t, "node_modules/.bin/tsc", "--strict", "--skipLibCheck", "--module",
+	require.True(t, work.runNode(t, "node_modules/.bin/tsc", "--strict", "--skipLibCheck", "--module",
 		"nodenext", "flows.ts"))
-	w.env = append(w.env, "BOOT_URL="+newBootFixture(t).url)
-	w.runAgainstBubble(t, "flows.js", func(t *testing.T) (embeddedServer, scenes) {
-		var notes recordingPlugins
+
+	work.env = append(work.env, "BOOT_URL="+newBootFixture(t).url)
+	work.runAgainstBubble(t, "flows.js", func(t *testing.T) (embeddedServer, stages) {
+		var plugins recordingPlugins
 		layout := fakes.Layout{Release: fakes.CSM12, Masters: 3, Workers: 3, Compute: 4}
-		e := newEmbeddedServer(t, layout, notes.newAction("patch_os", ncn.Drained))
-		e.createComputeGroups()
+		srv := newEmbeddedServer(t, layout, plugins.newAction("patch_os", ncn.Drained))
+		srv.createComputeGroups()
+
 		t.Cleanup(func() {
-			states, err := e.Site.NodeStates(context.Background(), "ncn-m002", "ncn-w001", "ncn-w002")
+			states, err := srv.Site.NodeStates(context.Background(), "ncn-m002", "ncn-w001", "ncn-w002")
 			assert.NoError(t, err)
 			for _, node := range states {
 				assert.Contains(t, node.RunningImage, "0.1.110", node.Node)
 				assert.Equal(t, ncn.KubeReady, node.Kubernetes, node.Node)
 			}
-			for _, node := range e.world.Compute().Nodes() {
-				assert.Equal(t, "cos", e.world.Compute().LastBootedImage(node))
+			for _, node := range srv.cluster.Compute().Nodes() {
+				assert.Equal(t, "cos", srv.cluster.Compute().LastBootedImage(node))
 			}
-			assert.Equal(t, []string{"patch_os ncn-w003 spring kernel"}, notes.did)
+			assert.Equal(t, []string{"patch_os ncn-w003 spring kernel"}, plugins.calls)
 		})
-		return e, scenes{"minute": func() { time.Sleep(time.Minute) }}
+		return srv, stages{"minute": func() { time.Sleep(time.Minute) }}
 	})
 }
 
 const hostileHTML = `<img src=x onerror=alert(1)></pre><script>alert(2)</script>`
 
 func TestPageInChromium(t *testing.T) {
-	w := newWorkspace(t)
-	w.addChromium(t)
-	w.env = append(w.env, "SCREENSHOTS="+*screenshots, "HTML="+hostileHTML)
-	w.runAgainstBubble(t, "page.js", setUpPageScenes)
+	work := newWorkspace(t)
+	work.addChromium(t)
+	work.env = append(work.env, "SCREENSHOTS="+*screenshots, "HTML="+hostileHTML)
+
+	work.runAgainstBubble(t, "page.js", setUpPageStages)
 }
 
-func setUpPageScenes(t *testing.T) (embeddedServer, scenes) {
+func setUpPageStages(t *testing.T) (embeddedServer, stages) {
 	flash := func(ctx context.Context) error {
 		lifecycle.NotifyWaiting(ctx, "the firmware", hostileHTML)
 		time.Sleep(10 * time.Minute)
 		return lifecycle.Internal.Errorf("%s\n  the second line of the output", hostileHTML)
 	}
-	e := newEmbeddedServer(t, fakes.Layout{Masters: 3, Workers: 5, Storage: 3, Compute: 1000},
+	srv := newEmbeddedServer(t, fakes.Layout{Masters: 3, Workers: 5, Storage: 3, Compute: 1000},
 		newFlashAction(func(ncn.Task) []lifecycle.Step {
 			return []lifecycle.Step{{Summary: hostileHTML, Effect: lifecycle.Idempotent, Do: flash}}
 		}))
-	e.Cluster = "lab"
-	e.Jobs = e.Jobs.With(lifecycle.WithActor("alice"), lifecycle.WithOwner("lifecycle@admin01 pid 4711"))
+	srv.Cluster = "lab"
+	srv.Jobs = srv.Jobs.With(lifecycle.WithActor("alice"), lifecycle.WithOwner("lifecycle@admin01 pid 4711"))
+
 	var id string
 	submit := func(spec job.Spec) {
 		var err error
-		id, err = e.Jobs.Submit(t.Context(), spec)
+		id, err = srv.Jobs.Submit(t.Context(), spec)
 		require.NoError(t, err)
 	}
+
 	runUntilStep := func(host int, step string) {
 		for ; ; time.Sleep(30 * time.Second) {
-			status, err := e.Jobs.Get(t.Context(), id)
+			status, err := srv.Jobs.Get(t.Context(), id)
 			require.NoError(t, err)
 			require.Equal(t, lifecycle.StateOpen, status.State, status.Message)
-			reply := e.sendRequest(api.Read, "GET", "/lifecycle/runs/"+status.Hosts[host].Run, "")
+			reply := srv.sendRequest(api.Read, "GET", "/lifecycle/runs/"+status.Hosts[host].Run, "")
 			var run api.RunProgress
 			_ = json.Unmarshal(reply.Body.Bytes(), &run) // the host may have no run yet
 			if slices.ContainsFunc(run.Steps, func(s api.StepProgress) bool { return s.ID == step && s.Current }) {
@@ -226,11 +235,13 @@ func setUpPageScenes(t *testing.T) (embeddedServer, scenes) {
 			}
 		}
 	}
+
 	runToEnd := func() {
-		_, err := e.Jobs.Wait(t.Context(), id)
+		_, err := srv.Jobs.Wait(t.Context(), id)
 		require.NoError(t, err)
 	}
-	return e, scenes{
+
+	return srv, stages{
 		"wipe is refused": func() {
 			submit(ncn.Spec{Op: ncn.OpWipe, Hosts: []string{"ncn-w002"}, Role: ncn.Worker})
 			runToEnd()
@@ -238,7 +249,7 @@ func setUpPageScenes(t *testing.T) (embeddedServer, scenes) {
 		"master boots": func() {
 			hosts, err := lifecycle.ExpandHosts("ncn-s[001-003]", "ncn-m[001-003]", "ncn-w[001-005]")
 			require.NoError(t, err)
-			image, storageImage := e.world.Release().NextImages()
+			image, storageImage := srv.cluster.Release().NextImages()
 			submit(ncn.Spec{
 				Op: ncn.OpUpgrade, Hosts: hosts, Role: ncn.AnyRole, Policy: rollout.Policy{MaxConcurrent: 2},
 				Image: &image, StorageImage: &storageImage,
@@ -246,7 +257,7 @@ func setUpPageScenes(t *testing.T) (embeddedServer, scenes) {
 			runUntilStep(4, "boot-script")
 		},
 		"upgrade ends": func() {
-			e.world.Fail(fakes.Exec.Command("ncn.wipe-start").On("ncn-w003"), lifecycle.Denied)
+			srv.cluster.Fail(fakes.Exec.Command("ncn.wipe-start").On("ncn-w003"), lifecycle.Denied)
 			runToEnd()
 		},
 		"plug-in waits": func() {
@@ -259,9 +270,9 @@ func setUpPageScenes(t *testing.T) (embeddedServer, scenes) {
 		},
 		"plug-in fails": runToEnd,
 		"half of the compute nodes": func() {
-			e.createComputeGroups()
+			srv.createComputeGroups()
 			for _, i := range []int{77, 310} {
-				e.world.Compute().SetBootFault(e.world.Compute().Nodes()[i], memcompute.NotConfigured)
+				srv.cluster.Compute().SetBootFault(srv.cluster.Compute().Nodes()[i], memcompute.NotConfigured)
 			}
 			submit(crus.Spec{
 				StartingLabel: "starting", UpgradingLabel: "upgrading", FailedLabel: "failed",
@@ -275,26 +286,30 @@ func setUpPageScenes(t *testing.T) (embeddedServer, scenes) {
 
 // `make page` shows an upgrade of the lab, and a signal ends all that it has started.
 func TestOneCommandOpensThePageOnTheLab(t *testing.T) {
-	w := newWorkspace(t)
-	w.addChromium(t)
+	work := newWorkspace(t)
+	work.addChromium(t)
+
 	ctx, cancel := context.WithTimeout(t.Context(), 15*time.Minute) // the script compiles three programs
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "bash", "../page.sh")
-	cmd.Env, cmd.Stderr = append(os.Environ(), "BROWSER=true"), t.Output()
+	cmd.Env = append(os.Environ(), "BROWSER=true")
+	cmd.Stderr = t.Output()
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	out, err := cmd.StdoutPipe()
 	require.NoError(t, err)
 	require.NoError(t, cmd.Start())
+
 	url := ""
 	for lines := bufio.NewScanner(out); !strings.HasPrefix(url, "http://") && lines.Scan(); {
 		url = lines.Text()
 	}
 	if assert.Contains(t, url, "http://") {
-		w.env = append(w.env, "PAGE_URL="+url)
-		w.runNode(t, "lab.js")
+		work.env = append(work.env, "PAGE_URL="+url)
+		work.runNode(t, "lab.js")
 		assert.NoError(t, cmd.Process.Signal(syscall.SIGTERM)) // a background job ignores SIGINT
 	}
+
 	_ = cmd.Wait()
 	require.NoError(t, ctx.Err())
 	require.ErrorIs(t, syscall.Kill(-cmd.Process.Pid, 0), syscall.ESRCH, "a process is left")

@@ -21,17 +21,18 @@ import (
 // end, and did not say which node had failed.
 func TestCRUSMessagesAreCompleteAndNameNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Compute: 47})
-		c := w.Compute()
-		broken, dead := c.Nodes()[5], c.Nodes()[46]
-		c.CreateGroup("to-upgrade", c.Nodes()...)
-		c.CreateGroup("upgrading")
-		c.CreateGroup("failed")
-		c.CreateBOSTemplate("cos-2.5", "to-upgrade")
-		c.SetBootFault(broken, memcompute.NeverBoots)
-		c.PowerOff(dead)
+		cluster := fakes.NewCluster(t, fakes.Layout{Compute: 47})
+		compute := cluster.Compute()
+		broken, dead := compute.Nodes()[5], compute.Nodes()[46]
+		compute.CreateGroup("to-upgrade", compute.Nodes()...)
+		compute.CreateGroup("upgrading")
+		compute.CreateGroup("failed")
+		compute.CreateBOSTemplate("cos-2.5", "to-upgrade")
+		compute.SetBootFault(broken, memcompute.NeverBoots)
+		compute.PowerOff(dead)
 		time.Sleep(time.Hour)
-		jobs := job.New(w.Journal(), crus.Kind(crus.Session{Groups: w.Groups(), Boot: w.BOS(), WLM: w.Slurm()}))
+
+		jobs := job.New(cluster.Journal(), crus.Kind(crus.Session{Groups: cluster.Groups(), Boot: cluster.BOS(), WLM: cluster.Slurm()}))
 		id, err := jobs.Submit(t.Context(), crus.Spec{
 			StartingLabel: "to-upgrade", UpgradingLabel: "upgrading", FailedLabel: "failed",
 			UpgradeStepSize: 4, UpgradeTemplateID: "cos-2.5", WorkloadManagerType: "slurm",
@@ -59,6 +60,8 @@ func TestCRUSMessagesAreCompleteAndNameNodes(t *testing.T) {
 		got = statusAfter(6 * time.Hour)
 		require.Equal(t, "READY", got.State)
 		require.True(t, got.Completed)
+		// Each of the 12 steps has 6 messages, except that the failed step has 2 fewer. The dead
+		// node and the result add one each.
 		require.Len(t, got.Messages, 12*6-2+2, "%q", got.Messages)
 		require.Equal(t, begun, got.Messages[:3])
 		require.Contains(t, got.Messages[9], "1 of 4 nodes failed: "+broken)
@@ -87,39 +90,63 @@ func TestCRUSRequestNamesWrongFields(t *testing.T) {
 	const good = `{"failed_label":"compute-failed","starting_label":"compute-all","upgrade_step_size":30,` +
 		`"upgrade_template_id":"compute-v2","upgrading_label":"compute-booting",` +
 		`"workload_manager_type":"slurm"}`
-	s, err := parse([]byte(good))
-	require.NoError(t, err)
-	require.Equal(t, crus.Spec{
-		FailedLabel: "compute-failed", StartingLabel: "compute-all",
-		UpgradingLabel:  "compute-booting",
-		UpgradeStepSize: 30, UpgradeTemplateID: "compute-v2", WorkloadManagerType: "slurm",
-	}, s)
-	s, err = parse([]byte(
-		strings.Replace(good, "{", `{"order":"as-free","max_draining":90,"max_failed":5,"reboot_current":true,`, 1)))
-	require.NoError(t, err)
-	require.Equal(t, []any{crus.OrderAsFree, 90, 5, true}, []any{s.Order, s.MaxDraining, s.MaxFailed, s.RebootCurrent})
-	for _, tt := range []struct{ from, to, field string }{
-		{`30`, `0`, "upgrade_step_size"}, {`30`, `"30"`, "upgrade_step_size"}, {`30`, `null`, "upgrade_step_size"},
-		{`30`, `1.5`, "upgrade_step_size"},
-		{`"slurm"`, `"pbs"`, "workload_manager_type"},
-		{`,"workload_manager_type":"slurm"`, ``, "workload_manager_type"},
-		{`"compute-v2"`, `""`, "upgrade_template_id"}, {`compute-failed`, `a/b`, "failed_label"},
-		{`compute-failed`, `compute-all`, "failed_label"}, {`{`, `{"more":1,`, "more"},
-		{`{`, `{"order":"random",`, "order"}, {`{`, `{"max_draining":5,`, "max_draining"},
-		{`{`, `{"max_failed":-1,`, "max_failed"},
-		{``, `[]`, ""}, {``, ``, ""}, {``, `null`, ""}, {`}`, ``, ""},
-	} {
-		text := tt.to
-		if tt.from != "" {
-			text = strings.Replace(good, tt.from, tt.to, 1)
-		}
-		_, err := parse([]byte(text))
-		require.ErrorIs(t, err, lifecycle.Invalid, text)
-		var wrong crus.FieldErrors
-		require.Equal(t, tt.field != "", errors.As(err, &wrong), text)
-		if tt.field != "" {
-			require.Len(t, wrong, 1, "%s: %v", text, err)
-			require.NotEmpty(t, wrong[tt.field], "%s: %v", text, err)
-		}
+
+	t.Run("required fields", func(t *testing.T) {
+		spec, err := parse([]byte(good))
+
+		require.NoError(t, err)
+		require.Equal(t, crus.Spec{
+			FailedLabel: "compute-failed", StartingLabel: "compute-all",
+			UpgradingLabel:  "compute-booting",
+			UpgradeStepSize: 30, UpgradeTemplateID: "compute-v2", WorkloadManagerType: "slurm",
+		}, spec)
+	})
+
+	t.Run("optional fields", func(t *testing.T) {
+		const optional = `{"order":"as-free","max_draining":90,"max_failed":5,"reboot_current":true,`
+
+		spec, err := parse([]byte(strings.Replace(good, "{", optional, 1)))
+
+		require.NoError(t, err)
+		require.Equal(t, crus.OrderAsFree, spec.Order)
+		require.Equal(t, 90, spec.MaxDraining)
+		require.Equal(t, 5, spec.MaxFailed)
+		require.True(t, spec.RebootCurrent)
+	})
+
+	// Each case replaces a part of the valid request. If field is empty, no single field is at fault.
+	tests := map[string]struct{ from, to, field string }{
+		"zero step size":          {`30`, `0`, "upgrade_step_size"},
+		"quoted step size":        {`30`, `"30"`, "upgrade_step_size"},
+		"null step size":          {`30`, `null`, "upgrade_step_size"},
+		"fractional step size":    {`30`, `1.5`, "upgrade_step_size"},
+		"other workload manager":  {`"slurm"`, `"pbs"`, "workload_manager_type"},
+		"no workload manager":     {`,"workload_manager_type":"slurm"`, ``, "workload_manager_type"},
+		"empty template":          {`"compute-v2"`, `""`, "upgrade_template_id"},
+		"malformed label":         {`compute-failed`, `a/b`, "failed_label"},
+		"repeated label":          {`compute-failed`, `compute-all`, "failed_label"},
+		"unknown field":           {`{`, `{"more":1,`, "more"},
+		"unknown order":           {`{`, `{"order":"random",`, "order"},
+		"max_draining with steps": {`{`, `{"max_draining":5,`, "max_draining"},
+		"negative max_failed":     {`{`, `{"max_failed":-1,`, "max_failed"},
+		"array":                   {from: good, to: `[]`},
+		"empty body":              {from: good, to: ``},
+		"null":                    {from: good, to: `null`},
+		"truncated":               {from: `}`, to: ``},
+	}
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			text := strings.Replace(good, tt.from, tt.to, 1)
+
+			_, err := parse([]byte(text))
+
+			require.ErrorIs(t, err, lifecycle.Invalid, text)
+			var wrong crus.FieldErrors
+			require.Equal(t, tt.field != "", errors.As(err, &wrong), text)
+			if tt.field != "" {
+				require.Len(t, wrong, 1, "%s: %v", text, err)
+				require.NotEmpty(t, wrong[tt.field], "%s: %v", text, err)
+			}
+		})
 	}
 }

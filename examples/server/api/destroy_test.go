@@ -18,32 +18,43 @@ import (
 // A rebuild destroys the OSDs of a storage node only when the request says so, and a reboot never
 // does.
 func TestDestroyOSDs(t *testing.T) {
-	i := newIssuer(t)
-	n := fakes.NewCluster(t, fakes.Layout{Masters: 1, Storage: 4}).Site()
-	h := api.New(api.Config{
-		Site: n, Jobs: site.NewJobService(n, crus.Session{}, maintenance.Config{}), Authorize: i.server.Authorize,
+	idp := newIssuer(t)
+	ncnSite := fakes.NewCluster(t, fakes.Layout{Masters: 1, Storage: 4}).Site()
+	handler := api.New(api.Config{
+		Site: ncnSite, Jobs: site.NewJobService(ncnSite, crus.Session{}, maintenance.Config{}), Authorize: idp.server.Authorize,
 	}).Handler()
-	for _, c := range []struct {
-		path, option string
+
+	const (
+		flag         = `,"destroyOSDs":true`
+		consent      = `,"consent":{"ncn-s001":{"accept":{"osds":"new disks"}}}`
+		otherConsent = `,"consent":{"ncn-s002":{"accept":{"osds":"new disks"}}}`
+	)
+	tests := map[string]struct {
+		path, fields string
 		code         int
 		destroys     bool
 	}{
-		{"/ncn/rebuild", "", 200, false},
-		{"/ncn/rebuild", `,"consent":{}`, 200, false},
-		{"/ncn/rebuild", `,"destroyOSDs":false`, 200, false},
-		{"/ncn/rebuild", `,"destroyOSDs":true`, 200, true},
-		{"/ncn/rebuild", `,"hosts":["ncn-s001","ncn-s002"],"destroyOSDs":true`, 400, false},
-		{"/ncn/rebuild", `,"consent":{"ncn-s002":{"accept":{"osds":"new disks"}}}`, 400, false},
-		{"/ncn/rebuild", `,"consent":{"ncn-s001":{"accept":{"osds":"new disks"}}}`, 200, true},
-		{"/ncn/reboot", `,"destroyOSDs":true`, 400, false},
-		{"/ncn/reboot", `,"consent":{"ncn-s001":{"accept":{"osds":"new disks"}}}`, 400, false},
-	} {
-		req := httptest.NewRequest(http.MethodPost, c.path,
-			strings.NewReader(`{"hosts":["ncn-s001"],"dryRun":true`+c.option+`}`))
-		req.Header.Set("Authorization", "Bearer "+i.adminToken(t))
-		w := httptest.NewRecorder()
-		h.ServeHTTP(w, req)
-		require.Equal(t, c.code, w.Code, "%s", w.Body)
-		require.Equal(t, c.destroys, strings.Contains(w.Body.String(), "destroys osd.0, osd.1"), "%s", w.Body)
+		"default":                  {path: "/ncn/rebuild", code: 200},
+		"empty consent":            {path: "/ncn/rebuild", fields: `,"consent":{}`, code: 200},
+		"flag is false":            {path: "/ncn/rebuild", fields: `,"destroyOSDs":false`, code: 200},
+		"flag":                     {path: "/ncn/rebuild", fields: flag, code: 200, destroys: true},
+		"flag with two nodes":      {path: "/ncn/rebuild", fields: `,"hosts":["ncn-s001","ncn-s002"]` + flag, code: 400},
+		"consent for another node": {path: "/ncn/rebuild", fields: otherConsent, code: 400},
+		"consent":                  {path: "/ncn/rebuild", fields: consent, code: 200, destroys: true},
+		"reboot with the flag":     {path: "/ncn/reboot", fields: flag, code: 400},
+		"reboot with consent":      {path: "/ncn/reboot", fields: consent, code: 400},
+	}
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			body := `{"hosts":["ncn-s001"],"dryRun":true` + tt.fields + `}`
+			req := httptest.NewRequest(http.MethodPost, tt.path, strings.NewReader(body))
+			req.Header.Set("Authorization", "Bearer "+idp.adminToken(t))
+			w := httptest.NewRecorder()
+
+			handler.ServeHTTP(w, req)
+
+			require.Equal(t, tt.code, w.Code, "%s", w.Body)
+			require.Equal(t, tt.destroys, strings.Contains(w.Body.String(), "destroys osd.0, osd.1"), "%s", w.Body)
+		})
 	}
 }

@@ -29,7 +29,8 @@ func Example() {
 	mux := http.NewServeMux()
 	mux.Handle("/lifecycle/", http.StripPrefix("/lifecycle", server.Handler()))
 
-	body, reply := strings.NewReader(`{"hosts": ["ncn-w001"]}`), httptest.NewRecorder()
+	body := strings.NewReader(`{"hosts": ["ncn-w001"]}`)
+	reply := httptest.NewRecorder()
 	mux.ServeHTTP(reply, httptest.NewRequest(http.MethodPost, "/lifecycle/ncn/reboot", body))
 	fmt.Println(reply.Code, reply.Body)
 	// Output: 401 {"message":"the client certificate is missing"}

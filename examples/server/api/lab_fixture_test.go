@@ -26,44 +26,45 @@ import (
 
 // serverFixture is a lab and a server for it.
 type serverFixture struct {
-	lab     *lab.Lab
-	site    *site.Site
-	url     string
-	admin   string // bearer token
-	read    string
-	changes map[string]nodeChange // by request
+	lab         *lab.Lab
+	site        *site.Site
+	url         string
+	admin, read string                // bearer tokens with these scopes
+	changes     map[string]nodeChange // by request
 
-	notes  recordingPlugins
-	folder string // of downloads
-	lived  *session
+	plugins     recordingPlugins
+	downloadDir string
+	session     *session // nil until runSessionLifecycle
 
 	root string // of the files for nodes that boot
 }
 
 func startLab(t *testing.T, cfg lab.Config) *lab.Lab {
-	cfg.Dir, cfg.Speed = filepath.Join(t.TempDir(), "lab"), 1000
+	cfg.Dir = filepath.Join(t.TempDir(), "lab")
+	cfg.Speed = 1000
 	if !cfg.Kubeadm && cfg.Standalone == 0 {
 		cfg.Release = fakes.CSM12 // the rows name its images
 	}
 	l, err := lab.Start(t.Context(), cfg)
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, l.Close()) })
-	for node, path := range map[string]string{ // what only real nodes have
-		"ncn-m001": "/etc/sysconfig/network/ifcfg-lan0", "ncn-m002": "/root/.config/sat/sat.toml",
-		"ncn-s001": "/etc/ceph/ceph.conf",
-	} {
-		if m := l.Cluster().Machine(node); m != nil {
-			require.NoError(t, m.PutFile(path, fakes.File{Mode: 0o600, Data: []byte("content\n")}))
-		}
+
+	filesToBackUp := []struct{ node, path string }{
+		{"ncn-m001", "/etc/sysconfig/network/ifcfg-lan0"},
+		{"ncn-m002", "/root/.config/sat/sat.toml"},
+		{"ncn-s001", "/etc/ceph/ceph.conf"},
+		{"ncn-s001", "/var/lib/ceph/fsid"},
 	}
-	if m := l.Cluster().Machine("ncn-s001"); m != nil {
-		require.NoError(t, m.PutFile("/var/lib/ceph/fsid", fakes.File{Mode: 0o600, Data: []byte("content\n")}))
+	for _, file := range filesToBackUp {
+		if m := l.Cluster().Machine(file.node); m != nil {
+			require.NoError(t, m.PutFile(file.path, fakes.File{Mode: 0o600, Data: []byte("content\n")}))
+		}
 	}
 	return l
 }
 
-// newServerFixture serves the lab with the handler that wrap makes of the server's.
-func newServerFixture(t *testing.T, l *lab.Lab, wrap func(http.Handler) http.Handler) *serverFixture {
+// newServerFixture runs a server for the lab until the test ends.
+func newServerFixture(t *testing.T, l *lab.Lab, middleware ...func(http.Handler) http.Handler) *serverFixture {
 	s, err := site.Load(l.SiteFile())
 	require.NoError(t, err)
 	text, err := os.ReadFile(l.ServerConfigPath())
@@ -75,10 +76,12 @@ func newServerFixture(t *testing.T, l *lab.Lab, wrap func(http.Handler) http.Han
 		}
 	}
 	require.NoError(t, yaml.Unmarshal(text, &file))
-	r := &serverFixture{lab: l, site: s, folder: t.TempDir()}
-	stop, ended := make(chan struct{}), make(chan error, 1)
-	s.NCN.Actions = r.notes.fenixActions()
-	sessions := maintenance.Config{Source: &r.notes, DownloadDir: r.folder}
+
+	fixture := &serverFixture{lab: l, site: s, downloadDir: t.TempDir(), changes: map[string]nodeChange{}}
+	stop := make(chan struct{})
+	ended := make(chan error, 1)
+	s.NCN.Actions = fixture.plugins.fenixActions()
+	sessions := maintenance.Config{Source: &fixture.plugins, DownloadDir: fixture.downloadDir}
 	server := api.New(api.Config{
 		Site: s.NCN, Jobs: site.NewJobService(s.NCN, s.Compute, sessions).With(lifecycle.WithStop(stop)),
 		Authorize: bearer.New(file.Tokens.Config).Authorize, TokenURL: file.Tokens.URL,
@@ -86,28 +89,32 @@ func newServerFixture(t *testing.T, l *lab.Lab, wrap func(http.Handler) http.Han
 		Log: slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn})),
 	})
 	go func() { ended <- server.Serve(t.Context()) }()
-	h := checkAgainstOpenAPI(t, server.Handler())
-	if wrap != nil {
-		h = wrap(h)
+
+	handler := checkAgainstOpenAPI(t, server.Handler())
+	for _, wrap := range middleware {
+		handler = wrap(handler)
 	}
-	web := httptest.NewServer(h)
+	web := httptest.NewServer(handler)
 	t.Cleanup(func() {
 		close(stop)
 		require.NoError(t, <-ended)
 		web.Close()
 		require.NoError(t, s.Close())
 	})
-	r.url, r.admin, r.read = web.URL, fetchToken(t, l, file.Tokens.URL, "admin"),
-		fetchToken(t, l, file.Tokens.URL, "read")
-	return r
+
+	fixture.url = web.URL
+	fixture.admin = fetchToken(t, l, file.Tokens.URL, "admin")
+	fixture.read = fetchToken(t, l, file.Tokens.URL, "read")
+	return fixture
 }
 
-// fetchToken gets one as every client does.
+// fetchToken gets a bearer token with the OAuth2 client credentials grant.
 func fetchToken(t require.TestingT, l *lab.Lab, tokenURL, scope string) string {
 	text, err := os.ReadFile(filepath.Join(filepath.Dir(l.SiteFile()), "credentials.json"))
 	require.NoError(t, err)
 	var secrets map[string]struct{ Username, Password string }
 	require.NoError(t, json.Unmarshal(text, &secrets))
+
 	client := secrets["token"]
 	resp, err := http.PostForm(tokenURL, url.Values{
 		"grant_type": {"client_credentials"}, "client_id": {client.Username}, "client_secret": {client.Password},
@@ -115,6 +122,7 @@ func fetchToken(t require.TestingT, l *lab.Lab, tokenURL, scope string) string {
 	})
 	require.NoError(t, err)
 	defer resp.Body.Close()
+
 	var response struct {
 		Token string `json:"access_token"`
 	}
@@ -144,6 +152,7 @@ func (sf *serverFixture) sendRequest(token, method, path, body string, headers .
 		name, value, _ := strings.Cut(h, ": ")
 		req.Header.Set(name, value)
 	}
+
 	resp, err := http.DefaultClient.Do(req)
 	if err != nil {
 		return reply{body: err.Error()}

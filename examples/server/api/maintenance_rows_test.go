@@ -23,11 +23,11 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// recordingPlugins are plug-ins that write down what they did, and a source of downloads that has
-// every file.
+// recordingPlugins provides plug-ins that record their calls, and a download source that has every
+// file.
 type recordingPlugins struct {
 	mu     sync.Mutex
-	did    []string
+	calls  []string
 	broken string
 }
 
@@ -37,14 +37,14 @@ func (p *recordingPlugins) Copy(_ context.Context, url string, w io.Writer, _ in
 }
 
 func (p *recordingPlugins) newAction(name string, phase ncn.Phase) ncn.Action {
-	record := func(_ context.Context, t ncn.Task) error {
-		text := strings.TrimSpace(t.Name + " " + t.Node.Name)
+	record := func(_ context.Context, task ncn.Task) error {
+		text := strings.TrimSpace(task.Name + " " + task.Node.Name)
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		if p.broken == text {
 			return lifecycle.Precondition.Errorf("%s is broken", text)
 		}
-		p.did = append(p.did, fmt.Sprint(text, " ", t.Metadata["campaign"], " ", t.Params["bundle"]))
+		p.calls = append(p.calls, fmt.Sprint(text, " ", task.Metadata["campaign"], " ", task.Params["bundle"]))
 		return nil
 	}
 	return ncn.Action{Name: name, Phase: phase, Applies: ncn.OnRequest, Do: ncn.Func(record)}
@@ -82,14 +82,14 @@ func startFenixLab(t *testing.T) *lab.Lab {
 	return startLab(t, cfg)
 }
 
-// session is the life of the session in fenixRequestBody: it fails twice, is updated, continued,
-// and deleted.
+// session records the responses for the session in fenixRequestBody, which fails twice, is updated
+// and continued, and is finally deleted.
 type session struct {
 	id                       string
 	created, listed, updated reply
 	continued, deleted, gone reply
 	states                   []string
-	did                      []string
+	calls                    []string
 	failed, done             api.SessionDetail
 	detail                   string // the last one, as it was sent
 	files                    []string
@@ -115,14 +115,17 @@ const fenixRequestBody = `{
 	]
 }`
 
+// runSessionLifecycle runs the session on the first call, and returns the same record afterwards.
 func (sf *serverFixture) runSessionLifecycle(t require.TestingT) session {
-	if sf.lived != nil {
-		require.NotEmpty(t, sf.lived.gone.body, "the session did not live through")
-		return *sf.lived
+	if sf.session != nil {
+		require.NotEmpty(t, sf.session.gone.body, "the first run of the session did not finish")
+		return *sf.session
 	}
+
 	s := &session{}
-	sf.lived = s
-	sf.notes.failOn("patch_os " + host2)
+	sf.session = s
+
+	sf.plugins.failOn("patch_os " + host2)
 	s.created = sf.sendRequest(sf.admin, "POST", "/v1/maintenance/", fenixRequestBody)
 	var response struct {
 		ID string `json:"session_id"`
@@ -132,82 +135,92 @@ func (sf *serverFixture) runSessionLifecycle(t require.TestingT) session {
 	path := "/v1/maintenance/" + s.id + "/"
 	s.failed = sf.waitForSession(t, s)
 	s.listed = sf.sendRequest(sf.read, "GET", "/v1/maintenance/", "")
-	sf.notes.failOn("finalize")
+
+	sf.plugins.failOn("finalize")
 	s.updated = sf.sendRequest(sf.admin, "PUT", path, `{"metadata": {"campaign": "autumn", "version": 1.10}}`)
 	sf.waitForSession(t, s)
-	sf.notes.failOn("")
+
+	sf.plugins.failOn("")
 	s.continued = sf.sendRequest(sf.admin, "PUT", path, `{}`)
 	s.done = sf.waitForSession(t, s)
-	files, err := os.ReadDir(sf.folder + "/maintenance-" + s.id)
+
+	files, err := os.ReadDir(sf.downloadDir + "/maintenance-" + s.id)
 	require.NoError(t, err)
 	for _, f := range files {
 		s.files = append(s.files, f.Name())
 	}
-	s.did = sf.notes.did
+	s.calls = sf.plugins.calls
+
 	s.deleted = sf.sendRequest(sf.admin, "DELETE", path, "")
 	s.gone = sf.sendRequest(sf.read, "GET", path, "")
 	return *s
 }
 
-// waitForSession waits until the session has ended, and notes its state.
-func (sf *serverFixture) waitForSession(t require.TestingT, s *session) (d api.SessionDetail) {
+// waitForSession waits until the session has ended, and records its state.
+func (sf *serverFixture) waitForSession(t require.TestingT, s *session) (detail api.SessionDetail) {
 	var now struct{ State string }
 	require.Eventually(t, func() bool {
 		got := sf.sendRequest(sf.read, "GET", "/v1/maintenance/"+s.id, "")
-		return json.Unmarshal([]byte(got.body), &now) == nil &&
-			(now.State == "MAINTENANCE_DONE" || now.State == "MAINTENANCE_FAILED")
+		if err := json.Unmarshal([]byte(got.body), &now); err != nil {
+			return false
+		}
+		return now.State == "MAINTENANCE_DONE" || now.State == "MAINTENANCE_FAILED"
 	}, time.Minute, 10*time.Millisecond)
+
 	s.states = append(s.states, now.State)
 	s.detail = sf.sendRequest(sf.admin, "GET", "/v1/maintenance/"+s.id+"/detail", "").body
-	require.NoError(t, json.Unmarshal([]byte(s.detail), &d))
-	return d
+	require.NoError(t, json.Unmarshal([]byte(s.detail), &detail))
+	return detail
 }
 
-// expectSession is a check of the session's life.
+// expectSession runs a check on the recorded session.
 func expectSession(f func(t require.TestingT, s session)) rowCheck {
-	return func(t require.TestingT, r *serverFixture) { f(t, r.runSessionLifecycle(t)) }
+	return func(t require.TestingT, srv *serverFixture) { f(t, srv.runSessionLifecycle(t)) }
 }
 
-// newAsyncCapableHandler creates a session for the year 2999 with a change to its body, and returns
-// the response and the detail.
-func newAsyncCapableHandler(t require.TestingT, r *serverFixture, change string) (int, api.SessionDetail) {
-	var m maintenance.Session
-	require.NoError(t, m.Merge([]byte(
+// tryFutureSession creates a session for the year 2999, with change merged into its body, and
+// deletes it again. It returns the status code and the session's detail.
+func tryFutureSession(t require.TestingT, srv *serverFixture, change string) (int, api.SessionDetail) {
+	var request maintenance.Session
+	require.NoError(t, request.Merge([]byte(
 		`{"hosts": [], "state": "MAINTENANCE", "maintenance_at": "2999-01-01 00:00:00", "workflow": "default"}`)))
-	require.NoError(t, m.Merge([]byte(change)))
-	body, err := json.Marshal(m)
+	require.NoError(t, request.Merge([]byte(change)))
+	body, err := json.Marshal(request)
 	require.NoError(t, err)
-	response := r.sendRequest(r.admin, "POST", "/v1/maintenance", string(body))
+
+	response := srv.sendRequest(srv.admin, "POST", "/v1/maintenance", string(body))
 	var id struct {
 		ID string `json:"session_id"`
 	}
-	var d api.SessionDetail
+	var detail api.SessionDetail
 	if response.code == 200 {
 		require.NoError(t, json.Unmarshal([]byte(response.body), &id), response.body)
 		require.NoError(t,
-			json.Unmarshal([]byte(r.sendRequest(r.read, "GET", "/v1/maintenance/"+id.ID+"/detail", "").body), &d))
-		require.Equal(t, 200, r.sendRequest(r.admin, "DELETE", "/v1/maintenance/"+id.ID, "").code)
+			json.Unmarshal([]byte(srv.sendRequest(srv.read, "GET", "/v1/maintenance/"+id.ID+"/detail", "").body), &detail))
+		require.Equal(t, 200, srv.sendRequest(srv.admin, "DELETE", "/v1/maintenance/"+id.ID, "").code)
 	}
-	return response.code, d
+	return response.code, detail
 }
 
 func maintenanceRows() map[string]rowCheck {
-	did := func(want ...string) rowCheck {
+	expectCalls := func(want ...string) rowCheck {
 		return expectSession(func(t require.TestingT, s session) {
 			for _, w := range want {
-				require.Contains(t, s.did, w)
+				require.Contains(t, s.calls, w)
 			}
 		})
 	}
-	refused := func(change string) rowCheck {
-		return func(t require.TestingT, r *serverFixture) {
-			code, _ := newAsyncCapableHandler(t, r, change)
+
+	expectRefusal := func(change string) rowCheck {
+		return func(t require.TestingT, srv *serverFixture) {
+			code, _ := tryFutureSession(t, srv, change)
 			require.Equal(t, 422, code)
 		}
 	}
-	order := func(t require.TestingT, s session) {
+
+	checkOrder := func(t require.TestingT, s session) {
 		var plugins []string
-		for _, d := range s.did {
+		for _, d := range s.calls {
 			plugins = append(plugins, strings.Join(strings.Fields(d)[:2], " "))
 		}
 		require.Equal(t, []string{
@@ -216,6 +229,7 @@ func maintenanceRows() map[string]rowCheck {
 			"flash_bios " + host3, "patch_os " + host3, "finalize autumn",
 		}, plugins)
 	}
+
 	return map[string]rowCheck{
 		"endpoints | POST /v1/maintenance/": expectSession(func(t require.TestingT, s session) {
 			require.Equal(t, "MAINTENANCE_DONE", s.done.State)
@@ -226,7 +240,7 @@ func maintenanceRows() map[string]rowCheck {
 		}),
 		"endpoints | PUT: continue a failed session": expectSession(func(t require.TestingT, s session) {
 			require.Equal(t, []string{"MAINTENANCE_FAILED", "MAINTENANCE_FAILED", "MAINTENANCE_DONE"}, s.states)
-			order(t, s)
+			checkOrder(t, s)
 		}),
 		"endpoints | GET /v1/maintenance/": expectSession(func(t require.TestingT, s session) {
 			require.Contains(t, s.listed.body, s.id)
@@ -245,27 +259,27 @@ func maintenanceRows() map[string]rowCheck {
 		"request | hosts": expectSession(func(t require.TestingT, s session) {
 			require.Equal(t, []string{host1, host2, host3}, s.done.Session.Hosts)
 		}),
-		"request | hosts empty: discovered": func(t require.TestingT, r *serverFixture) {
-			_, d := newAsyncCapableHandler(t, r, `{}`)
-			require.Equal(t, []string{host1, host2, host3}, d.Session.Hosts)
+		"request | hosts empty: discovered": func(t require.TestingT, srv *serverFixture) {
+			_, detail := tryFutureSession(t, srv, `{}`)
+			require.Equal(t, []string{host1, host2, host3}, detail.Session.Hosts)
 		},
-		"request | state": refused(`{"state": "SCALE_IN"}`),
-		"request | maintenance_at": func(t require.TestingT, r *serverFixture) {
-			_, d := newAsyncCapableHandler(t, r, `{}`)
-			require.Equal(t, "MAINTENANCE", d.State)
-			require.Contains(t, d.Job.WaitReason, "2999")
+		"request | state": expectRefusal(`{"state": "SCALE_IN"}`),
+		"request | maintenance_at": func(t require.TestingT, srv *serverFixture) {
+			_, detail := tryFutureSession(t, srv, `{}`)
+			require.Equal(t, "MAINTENANCE", detail.State)
+			require.Contains(t, detail.Job.WaitReason, "2999")
 		},
-		"request | workflow": refused(`{"workflow": "vnf"}`),
-		"request | metadata": did("prepare spring <nil>"),
+		"request | workflow": expectRefusal(`{"workflow": "vnf"}`),
+		"request | metadata": expectCalls("prepare spring <nil>"),
 		"request | download": expectSession(func(t require.TestingT, s session) {
 			require.Equal(t, []string{"bios.tar.gz", "kernel.tar.gz", "tools.tar.gz"}, s.files)
 		}),
-		"request | actions":                      expectSession(order),
-		"request | actions.plugin, alphabetical": expectSession(order),
-		"request | type pre":                     did("prepare spring <nil>"),
-		"request | type host":                    did("flash_bios " + host3 + " autumn bios"),
-		"request | type post":                    did("finalize autumn <nil>"),
-		"request | actions.metadata":             did("patch_os " + host1 + " spring kernel"),
+		"request | actions":                      expectSession(checkOrder),
+		"request | actions.plugin, alphabetical": expectSession(checkOrder),
+		"request | type pre":                     expectCalls("prepare spring <nil>"),
+		"request | type host":                    expectCalls("flash_bios " + host3 + " autumn bios"),
+		"request | type post":                    expectCalls("finalize autumn <nil>"),
+		"request | actions.metadata":             expectCalls("patch_os " + host1 + " spring kernel"),
 		"responses and future | session_id": expectSession(func(t require.TestingT, s session) {
 			require.Regexp(t, `^\{"session_id":"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}"\}$`, s.created.body)
 		}),
@@ -281,9 +295,9 @@ func maintenanceRows() map[string]rowCheck {
 			require.Contains(t, s.failed.Job.Hosts[at].Message, "patch_os "+host2+" is broken")
 			require.Equal(t, lifecycle.OutcomeDone, s.failed.Job.Hosts[at].Steps[0].Outcome)
 		}),
-		"responses and future | kept in a database": func(t require.TestingT, r *serverFixture) {
-			s := r.runSessionLifecycle(t)
-			records, err := r.site.Journal.Records(context.Background(), s.id)
+		"responses and future | kept in a database": func(t require.TestingT, srv *serverFixture) {
+			s := srv.runSessionLifecycle(t)
+			records, err := srv.site.Journal.Records(context.Background(), s.id)
 			require.NoError(t, err)
 			require.Equal(t, lifecycle.StateDone, journal.StatusOf(records).State)
 		},

@@ -4,7 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"slices"
-	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -21,41 +21,28 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// serveJobs runs the jobs until the test ends.
-func (e embeddedServer) serveJobs(t *testing.T) {
-	var serving sync.WaitGroup
-	serving.Go(func() { assert.NoError(t, e.Serve(t.Context())) })
-	t.Cleanup(serving.Wait)
-}
-
-func getJSON[T any](t *testing.T, e embeddedServer, path string) (reply T) {
-	w := e.sendRequest(api.Read, "GET", "/lifecycle"+path, "")
-	require.Equal(t, 200, w.Code, w.Body)
-	require.NoError(t, json.Unmarshal(w.Body.Bytes(), &reply))
-	return reply
-}
-
 func TestTimeLeftOfAnUpgradeIsClose(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		e := newEmbeddedServer(t, fakes.Layout{Masters: 3, Workers: 8})
-		e.serveJobs(t)
+		srv := newEmbeddedServer(t, fakes.Layout{Masters: 3, Workers: 8})
+		srv.serveJobs(t)
 		hosts, err := lifecycle.ExpandHosts("ncn-m[002-003]", "ncn-w[001-008]")
 		require.NoError(t, err)
 		spec := ncn.Spec{Op: ncn.OpUpgrade, Hosts: hosts, Role: ncn.AnyRole, Policy: rollout.Policy{MaxConcurrent: 2}}
-		image, _ := e.world.Release().NextImages()
+		image, _ := srv.cluster.Release().NextImages()
 		spec.Image = &image
-		id, err := e.Jobs.Submit(t.Context(), spec)
+		id, err := srv.Jobs.Submit(t.Context(), spec)
 		require.NoError(t, err)
-		require.Nil(t, getJSON[api.JobProgress](t, e, "/jobs/"+id).TimeLeft, "no host is done")
+		require.Nil(t, getJSON[api.JobProgress](t, srv, "/jobs/"+id).TimeLeft, "no host is done")
 
 		var early api.JobProgress
-		require.NoError(t, e.Jobs.Watch(t.Context(), id, func(job.Status) error {
+		require.NoError(t, srv.Jobs.Watch(t.Context(), id, func(job.Status) error {
 			if early.TimeLeft == nil {
-				early = getJSON[api.JobProgress](t, e, "/jobs/"+id)
+				early = getJSON[api.JobProgress](t, srv, "/jobs/"+id)
 			}
 			return nil
 		}))
-		end := getJSON[api.JobProgress](t, e, "/jobs/"+id)
+
+		end := getJSON[api.JobProgress](t, srv, "/jobs/"+id)
 		require.Equal(t, lifecycle.StateDone, end.Job.State, end.Job.Message)
 		assert.InEpsilon(t, end.Job.Updated.Sub(early.Now).Seconds(), time.Duration(*early.TimeLeft).Seconds(), 0.35)
 		assert.Nil(t, end.TimeLeft)
@@ -78,9 +65,9 @@ func TestRunReportsWaitReasonAndFailure(t *testing.T) {
 			}
 			return []lifecycle.Step{{Effect: lifecycle.Idempotent, Args: args, Do: do}}
 		})
-		e := newEmbeddedServer(t, fakes.Layout{Masters: 1, Workers: 3}, flash)
-		go func() { _ = e.Jobs.Serve(t.Context()) }() // the API gets no events
-		id, err := e.Jobs.Submit(t.Context(), maintenance.Session{
+		srv := newEmbeddedServer(t, fakes.Layout{Masters: 1, Workers: 3}, flash)
+		go func() { _ = srv.Jobs.Serve(t.Context()) }() // the API gets no events
+		id, err := srv.Jobs.Submit(t.Context(), maintenance.Session{
 			Hosts: []string{"ncn-w001", "ncn-w002"}, State: maintenance.StateWaiting, Workflow: "default",
 			StartAt: maintenance.Time{Time: time.Now()},
 			Actions: []maintenance.Action{
@@ -88,78 +75,86 @@ func TestRunReportsWaitReasonAndFailure(t *testing.T) {
 			},
 		})
 		require.NoError(t, err)
-		time.Sleep(4 * time.Minute)
-		run := "/runs/" + getJSON[api.JobProgress](t, e, "/jobs/"+id).Job.Hosts[0].Run
-		steps := getJSON[api.RunProgress](t, e, run).Steps
+
+		time.Sleep(4 * time.Minute) // the action is running
+		run := "/runs/" + getJSON[api.JobProgress](t, srv, "/jobs/"+id).Job.Hosts[0].Run
+		steps := getJSON[api.RunProgress](t, srv, run).Steps
 		at := slices.IndexFunc(steps, func(s api.StepProgress) bool { return s.Current })
 		require.Equal(t, "action-flash", steps[at].ID)
 		assert.Equal(t, "the firmware: 40% are written", steps[at].Blocker)
-		assert.NotEmpty(t, getJSON[api.JobSummaries](t, e, "/jobs").Jobs[0].Owner)
+		assert.NotEmpty(t, getJSON[api.JobSummaries](t, srv, "/jobs").Jobs[0].Owner)
 		for _, path := range []string{run, "/v1/maintenance/" + id + "/detail"} {
-			assert.NotContains(t, string(getJSON[json.RawMessage](t, e, path)), "canary")
+			assert.NotContains(t, string(getJSON[json.RawMessage](t, srv, path)), "canary")
 		}
 
-		_, err = e.Jobs.Wait(t.Context(), id)
+		_, err = srv.Jobs.Wait(t.Context(), id)
 		require.NoError(t, err)
-		steps = getJSON[api.RunProgress](t, e, run).Steps
+		steps = getJSON[api.RunProgress](t, srv, run).Steps
 		assert.False(t, slices.ContainsFunc(steps, func(s api.StepProgress) bool {
 			return s.Current || s.Blocker != ""
 		}))
 		assert.Equal(t, lifecycle.OutcomeFailed, steps[at].Outcome)
 		assert.Contains(t, steps[at].Output, "bad checksum")
-		require.ErrorAs(t, getJSON[api.JobProgress](t, e, "/jobs/"+id).Job.Err(), new(*lifecycle.ExitError))
+		require.ErrorAs(t, getJSON[api.JobProgress](t, srv, "/jobs/"+id).Job.Err(), new(*lifecycle.ExitError))
 		assert.InDelta(t, 5, steps[at].Ended.Sub(steps[at].Started).Minutes(), 0.5)
+
 		assert.Equal(t, []string{
 			"ncnctl show ncn-w001", "ncnctl continue " + id + "   # after fixing the cause",
-		}, getJSON[api.JobProgress](t, e, "/jobs/"+id).Next)
+		}, getJSON[api.JobProgress](t, srv, "/jobs/"+id).Next)
 		assert.Equal(t, []string{"POST /lifecycle/jobs/" + id + "/continue   # the same over HTTP"},
-			getJSON[api.JobProgress](t, e, "/jobs/"+id).Alternatives)
-		assert.Equal(t, 404, e.sendRequest(api.Read, "GET", "/lifecycle/runs/"+id, "").Code, "a job is no host's run")
+			getJSON[api.JobProgress](t, srv, "/jobs/"+id).Alternatives)
+		assert.Equal(t, 404, srv.sendRequest(api.Read, "GET", "/lifecycle/runs/"+id, "").Code, "a job is no host's run")
 	})
 }
 
 func TestJobsOfAllKindsAreListed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		e := newEmbeddedServer(t, fakes.Layout{Masters: 1, Workers: 3})
-		require.NoError(t, e.Jobs.Run(t.Context(), ncn.Spec{Op: ncn.OpBackup, Hosts: []string{"ncn-w001"}}))
+		srv := newEmbeddedServer(t, fakes.Layout{Masters: 1, Workers: 3})
+		require.NoError(t, srv.Jobs.Run(t.Context(), ncn.Spec{Op: ncn.OpBackup, Hosts: []string{"ncn-w001"}}))
 		time.Sleep(time.Second)
-		_, err := e.Jobs.Submit(t.Context(), maintenance.Session{
+		_, err := srv.Jobs.Submit(t.Context(), maintenance.Session{
 			Hosts: []string{}, State: maintenance.StateWaiting, Workflow: "default",
 			StartAt: maintenance.Time{Time: time.Now()},
 		})
 		require.NoError(t, err)
-		all := getJSON[api.JobSummaries](t, e, "/jobs").Jobs
+
+		all := getJSON[api.JobSummaries](t, srv, "/jobs").Jobs
 		require.Len(t, all, 2)
 		assert.Equal(t, []string{"maintenance", "backup"}, []string{all[0].Operation, all[1].Operation})
 		assert.Equal(t, map[job.HostState]int{job.HostWaiting: 3}, all[0].Counts)
+
 		for _, query := range []string{"open=true", "limit=1"} {
-			assert.Equal(t, all[:1], getJSON[api.JobSummaries](t, e, "/jobs?"+query).Jobs, query)
+			assert.Equal(t, all[:1], getJSON[api.JobSummaries](t, srv, "/jobs?"+query).Jobs, query)
 		}
 		for _, query := range []string{"open=maybe", "limit=0", "limit=1001"} {
-			assert.Equal(t, 400, e.sendRequest(api.Read, "GET", "/lifecycle/jobs?"+query, "").Code, query)
+			assert.Equal(t, 400, srv.sendRequest(api.Read, "GET", "/lifecycle/jobs?"+query, "").Code, query)
 		}
 	})
 }
 
 func TestToleranceFallsWhileANodeIsDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		e := newEmbeddedServer(t, fakes.Layout{Masters: 3, Workers: 1, Storage: 3})
-		e.serveJobs(t)
-		ask := func() string { return string(getJSON[json.RawMessage](t, e, "/tolerance")) }
-		require.JSONEq(t, `{"etcd": {"nodes": 1}, "ceph": {"nodes": 1}}`, ask())
-		calls := len(e.world.Calls())
-		ask()
-		require.Len(t, e.world.Calls(), calls, "a second reader causes no command")
-		for host, want := range map[string]string{
+		srv := newEmbeddedServer(t, fakes.Layout{Masters: 3, Workers: 1, Storage: 3})
+		srv.serveJobs(t)
+		getTolerance := func() string { return string(getJSON[json.RawMessage](t, srv, "/tolerance")) }
+		require.JSONEq(t, `{"etcd": {"nodes": 1}, "ceph": {"nodes": 1}}`, getTolerance())
+
+		var calls atomic.Int32
+		srv.cluster.OnCall(func(fakes.Call) error { calls.Add(1); return nil }, nil)
+		getTolerance()
+		require.Zero(t, calls.Load(), "a second request is served from the cache")
+
+		duringReboot := map[string]string{
 			"ncn-m002": `{"etcd":{"nodes":0},"ceph":{"nodes":1}}`,
 			"ncn-s001": `{"etcd":{"nodes":1},"ceph":{"nodes":0}}`,
-		} {
-			id, err := e.Jobs.Submit(t.Context(), ncn.Spec{Op: ncn.OpReboot, Hosts: []string{host}})
+		}
+		for host, want := range duringReboot {
+			id, err := srv.Jobs.Submit(t.Context(), ncn.Spec{Op: ncn.OpReboot, Hosts: []string{host}})
 			require.NoError(t, err)
 			var seen []string
-			for ; getJSON[api.JobProgress](t, e,
-				"/jobs/"+id).Job.State == lifecycle.StateOpen; time.Sleep(30 * time.Second) {
-				seen = append(seen, ask())
+			for getJSON[api.JobProgress](t, srv, "/jobs/"+id).Job.State == lifecycle.StateOpen {
+				seen = append(seen, getTolerance())
+				time.Sleep(30 * time.Second)
 			}
 			assert.Contains(t, seen, want)
 		}

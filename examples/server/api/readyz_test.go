@@ -11,7 +11,7 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 )
 
-// unlistableInventory fails the test if somebody lists all nodes.
+// unlistableInventory fails the test if the server lists all nodes.
 type unlistableInventory struct {
 	lifecycle.Inventory
 	t *testing.T
@@ -26,10 +26,10 @@ func (i unlistableInventory) Nodes(ctx context.Context) ([]lifecycle.Node, error
 func TestReadyzDoesNotListAllNodes(t *testing.T) {
 	for node, want := range map[string]int{"worker1": http.StatusOK, "rebuild": http.StatusServiceUnavailable} {
 		t.Run(node, func(t *testing.T) {
-			e := newEmbeddedServer(t, fakes.Layout{Workers: 3})
-			e.Site.Inventory = unlistableInventory{lifecycle.StaticInventory{{Name: node, Role: lifecycle.Worker}}, t}
+			srv := newEmbeddedServer(t, fakes.Layout{Workers: 3})
+			srv.Site.Inventory = unlistableInventory{lifecycle.StaticInventory{{Name: node, Role: lifecycle.Worker}}, t}
 
-			reply := e.sendRequest("", "GET", "/lifecycle/readyz", "")
+			reply := srv.sendRequest("", "GET", "/lifecycle/readyz", "")
 
 			require.Equal(t, want, reply.Code, "a node must not be named like a route")
 		})

@@ -12,7 +12,10 @@ import (
 
 func TestReplyThatCannotBeEncodedIsAnError(t *testing.T) {
 	w := httptest.NewRecorder()
-	writeJSON(w, http.StatusOK, struct{ End time.Time }{time.Date(10000, 1, 1, 0, 0, 0, 0, time.UTC)})
+	unencodable := time.Date(10000, 1, 1, 0, 0, 0, 0, time.UTC) // JSON times have four-digit years
+
+	writeJSON(w, http.StatusOK, struct{ End time.Time }{unencodable})
+
 	require.Equal(t, http.StatusInternalServerError, w.Code)
 	var reply ResponseError
 	require.NoError(t, json.Unmarshal(w.Body.Bytes(), &reply))

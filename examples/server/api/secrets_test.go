@@ -14,34 +14,38 @@ import (
 	"github.com/ncnkit/lifecycle/examples/site"
 )
 
-// startLabWithSecrets starts a lab with the credentials of the seeds' tables: SSH, IPMI and etcd
-// have them in Kubernetes Secrets, and BSS and S3 take the gateway's token.
+// startLabWithSecrets starts a lab that stores credentials as the specification requires. Those for
+// SSH, IPMI and etcd are in Kubernetes Secrets, and BSS and S3 use the gateway's token.
 func startLabWithSecrets(t *testing.T) *lab.Lab {
 	l := startLab(t, lab.Config{Secured: true})
 	text, err := os.ReadFile(l.SiteFile())
 	require.NoError(t, err)
-	var f site.File
-	require.NoError(t, yaml.Unmarshal(text, &f))
-	move := func(credential, secret, username, password string) {
+	var file site.File
+	require.NoError(t, yaml.Unmarshal(text, &file))
+	moveToSecret := func(credential, secret, username, password string) {
 		require.NoError(t, l.SetSecret("default", secret,
 			map[string]string{"username": username, "password": password}))
-		f.Secrets[credential] = site.Secret{Namespace: "default", Name: secret}
+		file.Secrets[credential] = site.Secret{Namespace: "default", Name: secret}
 	}
 
 	key, err := os.ReadFile(filepath.Join(filepath.Dir(l.SiteFile()), "id_ed25519"))
 	require.NoError(t, err)
-	move("ssh", "root-ssh", "root", string(key))
-	f.SSH.Key, f.SSH.Credential = "", "ssh"
+	moveToSecret("ssh", "root-ssh", "root", string(key))
+	file.SSH.Key = ""
+	file.SSH.Credential = "ssh"
+
 	for _, m := range l.Cluster().Machines() {
 		bmc := strings.TrimSuffix(m.XName(), "n0")
 		login, err := l.Cluster().Credentials().Credential(t.Context(), "bmc/"+bmc)
 		require.NoError(t, err)
-		move("bmc/"+bmc, m.Name()+"-bmc", login.Username, login.Password.Reveal())
+		moveToSecret("bmc/"+bmc, m.Name()+"-bmc", login.Username, login.Password.Reveal())
 	}
-	f.SCSD, f.S3.RoleARN = false, lab.RoleARN
-	delete(f.Secrets, "s3")
 
-	text, err = yaml.Marshal(f)
+	file.SCSD = false
+	file.S3.RoleARN = lab.RoleARN
+	delete(file.Secrets, "s3")
+
+	text, err = yaml.Marshal(file)
 	require.NoError(t, err)
 	require.NoError(t, os.WriteFile(l.SiteFile(), text, 0o600))
 	return l
@@ -49,16 +53,16 @@ func startLabWithSecrets(t *testing.T) *lab.Lab {
 
 // readWireEvents returns what the lab has seen up to now.
 func (sf *serverFixture) readWireEvents() []lab.Event {
-	events, _ := lab.ReadEvents(sf.lab.EventsFile()) // a check misses its request then
+	events, _ := lab.ReadEvents(sf.lab.EventsFile()) // on an error, the check fails to find its request
 	return events
 }
 
 // requireRequest fails unless a request whose path contains part returned 200.
-func requireRequest(t require.TestingT, events []lab.Event, face lab.Source, method, part string) {
+func requireRequest(t require.TestingT, events []lab.Event, source lab.Source, method, part string) {
 	require.True(t, slices.ContainsFunc(events, func(e lab.Event) bool {
-		return e.Source == face && e.HTTP.Method == method && strings.Contains(e.HTTP.Path, part) &&
+		return e.Source == source && e.HTTP.Method == method && strings.Contains(e.HTTP.Path, part) &&
 			e.HTTP.Status == 200
-	}), "%s has not responded to %s …%s…", face, method, part)
+	}), "%s has not responded to %s …%s…", source, method, part)
 }
 
 // transferredArchive checks that a request has sent the worker's archive to S3, or has fetched it.
@@ -72,9 +76,9 @@ func transferredArchive(method string) func(require.TestingT, *serverFixture, no
 }
 
 // usedSecrets checks that a master was rebuilt with the credentials of [startLabWithSecrets].
-func usedSecrets(t require.TestingT, r *serverFixture) {
-	expectFullRebuild(master)(t, r)
-	events := r.readWireEvents()
+func usedSecrets(t require.TestingT, srv *serverFixture) {
+	expectFullRebuild(master)(t, srv)
+	events := srv.readWireEvents()
 	for _, secret := range []string{"root-ssh", master + "-bmc", "kube-etcdbackup-etcd", "admin-client-auth"} {
 		requireRequest(t, events, lab.Kubernetes, "GET", "/secrets/"+secret)
 	}

@@ -20,20 +20,24 @@ import (
 
 var printSeeds = flag.Bool("seeds", false, "print each row of the seeds, and whether it works")
 
-// A rowCheck finds out whether a row works. It fails like a test, and never changes what another
-// check looks at.
-type rowCheck func(t require.TestingT, r *serverFixture)
+// A rowCheck tests one statement of the specification. It must not change what other checks
+// observe.
+type rowCheck func(t require.TestingT, srv *serverFixture)
 
 // allRowChecks has the check of each row, by its place and name in testdata/rows.txt. A row without
 // a check does not work.
 func allRowChecks() map[string]rowCheck {
 	all := map[string]rowCheck{}
-	for _, rows := range []map[string]rowCheck{ncnRows(), preRebuildRows(), crusRows(), maintenanceRows(), bootRows()} {
-		for name, f := range rows {
+	groups := []map[string]rowCheck{
+		ncnRows(), preRebuildRows(), crusProcedureRows(), crusEndpointRows(), crusSchemaRows(),
+		maintenanceRows(), bootRows(),
+	}
+	for _, rows := range groups {
+		for name, check := range rows {
 			if all[name] != nil {
 				panic("two checks of " + name)
 			}
-			all[name] = f
+			all[name] = check
 		}
 	}
 	return all
@@ -52,21 +56,26 @@ const (
 func TestSeeds(t *testing.T) {
 	level.SkipIfQuick(t, "waits for nodes in real time")
 
-	csm := newServerFixture(t, startLabWithSecrets(t), nil)
-	upgraded := newServerFixture(t, startLab(t, lab.Config{}), nil) // all nodes run the same image
-	rigs := map[string]*serverFixture{
-		"000": csm, "001": upgraded, "002": newServerFixture(t, startFenixLab(t), nil), "003": csm,
+	csm := newServerFixture(t, startLabWithSecrets(t))
+	upgraded := newServerFixture(t, startLab(t, lab.Config{})) // all nodes run the same image
+	fixtures := map[string]*serverFixture{
+		"000": csm, "001": upgraded, "002": newServerFixture(t, startFenixLab(t)), "003": csm,
 		"004": newBootFixture(t),
 	}
-	rows, lacking, reasons := readLines(t, "testdata/rows.txt"), readLines(t, "testdata/missing.txt"), readReasons(t)
-	checks, counts := allRowChecks(), map[string]int{}
+	rows := readLines(t, "testdata/rows.txt")
+	missingRows := readLines(t, "testdata/missing.txt")
+	reasons := readReasons(t)
+	checks := allRowChecks()
+
+	counts := map[string]int{}
 	for _, row := range rows {
 		seed, name, _ := strings.Cut(row, " | ")
-		on := rigs[seed]
+		fixture := fixtures[seed]
 		if strings.Contains(row, "post-upgrade") {
-			on = upgraded
+			fixture = upgraded
 		}
-		err, listed := runCheck(checks[name], on), slices.Contains(lacking, row)
+
+		err := runCheck(checks[name], fixture)
 		verdict, reason := works, ""
 		if err != nil {
 			verdict = missing
@@ -78,27 +87,31 @@ func TestSeeds(t *testing.T) {
 		if *printSeeds {
 			fmt.Printf("%-7s %s%s\n", verdict, row, reason)
 		}
+
+		isListed := slices.Contains(missingRows, row)
 		switch {
-		case err == nil && listed:
+		case err == nil && isListed:
 			t.Errorf("%s\nworks: strike it off testdata/missing.txt", row)
-		case err != nil && !listed:
+		case err != nil && !isListed:
 			t.Errorf("%s\ndoes not work: %v", row, err)
 		}
 	}
-	for _, row := range slices.AppendSeq(lacking, maps.Keys(reasons)) {
+
+	for _, row := range slices.AppendSeq(missingRows, maps.Keys(reasons)) {
 		if !slices.Contains(rows, row) {
-			t.Errorf("testdata/missing.txt or differs.txt has %q, which is no row", row)
+			t.Errorf("testdata/missing.txt or differs.txt has the unknown row %q", row)
 		}
 	}
 	for name := range checks {
 		if !slices.ContainsFunc(rows, func(row string) bool { return strings.HasSuffix(row, " | "+name) }) {
-			t.Errorf("the check %q is of no row", name)
+			t.Errorf("the check %q has no row", name)
 		}
 	}
-	for _, of := range []string{"seed 000", "seed 001", "seed 002", "seed 003", "seed 004", "all seeds"} {
-		same, other, none := counts[of+works], counts[of+differs], counts[of+missing]
+
+	for _, group := range []string{"seed 000", "seed 001", "seed 002", "seed 003", "seed 004", "all seeds"} {
+		same, other, none := counts[group+works], counts[group+differs], counts[group+missing]
 		fmt.Printf("%s: %d of %d rows work as written, %d differ on purpose, %d are missing\n",
-			of, same, same+other+none, other, none)
+			group, same, same+other+none, other, none)
 	}
 }
 
@@ -112,15 +125,15 @@ func readReasons(t *testing.T) map[string]string {
 	return reasons
 }
 
-// A server that returns "ok" for everything, and does nothing, fulfils no row: the checks look at
-// what became of the cluster.
+// The checks must inspect the cluster: none may pass with a server that only returns "ok".
 func TestSeedsNoticeAServerThatDoesNothing(t *testing.T) {
 	idle := func(http.Handler) http.Handler {
 		return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte(`"ok"`)) })
 	}
-	r := newServerFixture(t, startLab(t, lab.Config{}), idle)
-	for name, f := range allRowChecks() {
-		if runCheck(f, r) == nil {
+	srv := newServerFixture(t, startLab(t, lab.Config{}), idle)
+
+	for name, check := range allRowChecks() {
+		if runCheck(check, srv) == nil {
 			t.Errorf("%s\npasses with a server that does nothing", name)
 		}
 	}
@@ -133,23 +146,24 @@ func readLines(t *testing.T, path string) []string {
 }
 
 // failureRecorder lets a check use require without failing the test.
-type failureRecorder struct{ why error }
+type failureRecorder struct{ err error }
 
-func (r *failureRecorder) Errorf(format string, args ...any) { r.why = fmt.Errorf(format, args...) }
+func (r *failureRecorder) Errorf(format string, args ...any) { r.err = fmt.Errorf(format, args...) }
 func (r *failureRecorder) FailNow()                          { panic(r) }
 
-func runCheck(f rowCheck, r *serverFixture) (err error) {
-	if f == nil {
+func runCheck(check rowCheck, srv *serverFixture) (err error) {
+	if check == nil {
 		return fmt.Errorf("it has no check")
 	}
-	p := &failureRecorder{}
+
+	recorder := &failureRecorder{}
 	defer func() {
-		if v := recover(); v != nil && v != any(p) {
+		if v := recover(); v != nil && v != any(recorder) {
 			panic(v)
 		}
-		err = p.why
+		err = recorder.err
 	}()
-	f(p, r)
+	check(recorder, srv)
 	return nil
 }
 
@@ -218,8 +232,8 @@ func (sf *serverFixture) fetchOpenAPI(t require.TestingT) document {
 }
 
 func (sf *serverFixture) findOperation(t require.TestingT, name string) operation {
-	verb, path, _ := strings.Cut(name, " ")
-	text, ok := sf.fetchOpenAPI(t).Paths[path][strings.ToLower(verb)]
+	method, path, _ := strings.Cut(name, " ")
+	text, ok := sf.fetchOpenAPI(t).Paths[path][strings.ToLower(method)]
 	require.True(t, ok, "%s is not in /openapi.json", name)
 	var op operation
 	require.NoError(t, json.Unmarshal(text, &op))
@@ -229,8 +243,9 @@ func (sf *serverFixture) findOperation(t require.TestingT, name string) operatio
 // expectStatusCodes checks the status codes of an operation on a node: all that the seed lists, and
 // no others.
 func expectStatusCodes(name, body string) rowCheck {
-	return func(t require.TestingT, r *serverFixture) {
-		op, want := r.findOperation(t, name), seedOperations()[name]
+	return func(t require.TestingT, srv *serverFixture) {
+		op := srv.findOperation(t, name)
+		want := seedOperations()[name]
 		require.NotEmpty(t, want.codes)
 		for _, code := range want.codes {
 			require.Contains(t, op.Responses, code)
@@ -238,21 +253,25 @@ func expectStatusCodes(name, body string) rowCheck {
 		for code := range op.Responses {
 			require.Contains(t, []string{"200", "202", "400", "401", "403", "404", "500"}, code)
 		}
-		verb, path, _ := strings.Cut(name, " ")
-		at := func(host string) string { return strings.NewReplacer("{hostname}", host, "{type}", host).Replace(path) }
-		for _, c := range []struct {
+
+		method, path, _ := strings.Cut(name, " ")
+		pathFor := func(host string) string { return strings.NewReplacer("{hostname}", host, "{type}", host).Replace(path) }
+		tests := []struct {
 			token, host string
 			code        int
 		}{
-			{"", "ncn-w001", 401}, {"x.y.z", "ncn-w001", 401}, {r.admin, "Not_A_Name", 400}, {r.admin, "ncn-x999", 404},
-			{r.read, "ncn-w001", 403},
-		} {
-			if c.code == 404 && strings.Contains(path, "{type}") ||
-				c.code == 403 && slices.Contains(want.scopes, "read") {
+			{"", "ncn-w001", 401}, {"x.y.z", "ncn-w001", 401}, {srv.admin, "Not_A_Name", 400}, {srv.admin, "ncn-x999", 404},
+			{srv.read, "ncn-w001", 403},
+		}
+		for _, tt := range tests {
+			hasNoNode := tt.code == 404 && strings.Contains(path, "{type}")
+			allowsReaders := tt.code == 403 && slices.Contains(want.scopes, "read")
+			if hasNoNode || allowsReaders {
 				continue
 			}
-			response := r.sendRequest(c.token, verb, at(c.host), body)
-			require.Equal(t, c.code, response.code, "%s with %q: %s", name, c.host, response.body)
+
+			response := srv.sendRequest(tt.token, method, pathFor(tt.host), body)
+			require.Equal(t, tt.code, response.code, "%s with %q: %s", name, tt.host, response.body)
 			requireProblem(t, response)
 		}
 	}
@@ -280,6 +299,7 @@ func TestSpecificationPageListsTheDifferences(t *testing.T) {
 	for _, row := range regexp.MustCompile(`(?m)^\| (\d{3}) \| .* \| (.*) \|$`).FindAllStringSubmatch(page, -1) {
 		listed = append(listed, row[1]+": "+strings.ReplaceAll(row[2], "`", ""))
 	}
+
 	require.ElementsMatch(t, want, listed, "A is from testdata/differs.txt, and B from docs/specification.md")
 	require.Contains(t, page, fmt.Sprintf("checks %d statements", len(readLines(t, "testdata/rows.txt"))))
 	require.Contains(t, page, fmt.Sprintf("These %d differ", len(want)))

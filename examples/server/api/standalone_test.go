@@ -25,9 +25,9 @@ func (sf *serverFixture) sendLine(request string) reply {
 
 func TestRoutesThatRefuseStandaloneHosts(t *testing.T) {
 	l := startLab(t, lab.Config{Standalone: 1})
-	r := newServerFixture(t, l, nil)
+	srv := newServerFixture(t, l)
 
-	for code, requests := range map[int][]string{
+	tests := map[int][]string{
 		400: {
 			"PUT /etcd/host1/prepare",
 			"POST /kubernetes/host1/pre-rebuild",
@@ -40,10 +40,11 @@ func TestRoutesThatRefuseStandaloneHosts(t *testing.T) {
 			`POST /ncn/rebuild {"hosts": ["host1"]}`,
 		},
 		404: {"POST /ncn/kubernetes/post-upgrade", "GET /session", "POST /session {}"},
-	} {
+	}
+	for code, requests := range tests {
 		for _, request := range requests {
 			t.Run(request, func(t *testing.T) {
-				got := r.sendLine(request)
+				got := srv.sendLine(request)
 
 				require.Equal(t, code, got.code, got.body)
 				require.Empty(t, l.Cluster().Calls())
@@ -59,23 +60,25 @@ func TestRoutesThatServeStandaloneHosts(t *testing.T) {
 			"policy": {"notBefore": "2999-01-01T00:00:00Z"}}}`
 	)
 	l := startLab(t, lab.Config{Standalone: 4})
-	r := newServerFixture(t, l, nil)
-	done := r.waitForJob(t, r.sendLine(`POST /ncn/reboot {"hosts": ["host1"]}`))
+	srv := newServerFixture(t, l)
+	done := srv.waitForJob(t, srv.sendLine(`POST /ncn/reboot {"hosts": ["host1"]}`))
 	require.EqualValues(t, "done", done.State)
+
 	var created createdIDs
-	for _, request := range []string{
+	submissions := []string{
 		"POST /jobs" + later,
 		`POST /v1/maintenance {"hosts": ["host3"], "state": "MAINTENANCE", "maintenance_at": "2999-01-01 00:00:00",
 			"workflow": "reboot", "metadata": {}}`,
-	} {
-		got := r.sendLine(request)
+	}
+	for _, request := range submissions {
+		got := srv.sendLine(request)
 		require.Contains(t, []int{200, 202}, got.code, got.body)
 		require.NoError(t, json.Unmarshal([]byte(got.body), &created))
 	}
 	ids := strings.NewReplacer("DONE", done.ID, "RUN", done.Hosts[0].Run, "OPEN", created.Job,
 		"SESSION", created.Session)
 
-	for _, request := range []string{
+	requests := []string{
 		"GET /", "GET /healthz", "GET /readyz", "GET /tolerance", "GET /locks", "GET /jobs",
 		"GET /jobs/DONE", "GET /jobs/DONE/detail", "GET /runs/RUN", "GET /operations/DONE",
 		"GET /ncn/rebuild", "GET /ncn/reboot", "GET /ncn/reboot/DONE", "DELETE /ncn/reboot/DONE",
@@ -87,10 +90,11 @@ func TestRoutesThatServeStandaloneHosts(t *testing.T) {
 		"GET /v1/maintenance", "GET /v1/maintenance/SESSION", "GET /v1/maintenance/SESSION/detail",
 		"DELETE /v1/maintenance/SESSION",
 		"POST /ncn/host4/validate", "POST /ncn/host4/backup", "POST /ncn/host4/reboot",
-	} {
+	}
+	for _, request := range requests {
 		name, _, _ := strings.Cut(request, " {")
 		t.Run(name, func(t *testing.T) {
-			got := r.sendLine(ids.Replace(request))
+			got := srv.sendLine(ids.Replace(request))
 
 			require.Equal(t, 200, got.code, got.body)
 			text := strings.ReplaceAll(got.body, `"id":"uncordon"`, "") // step IDs are the same for all roles
@@ -101,25 +105,26 @@ func TestRoutesThatServeStandaloneHosts(t *testing.T) {
 }
 
 func TestRoutesThatRetryAStandaloneHost(t *testing.T) {
-	for path, body := range map[string]string{
+	tests := map[string]string{
 		"/jobs": `{"kind": "ncn", "spec": {"op": "reboot", "hosts": ["host1"]}}`,
 		"/v1/maintenance": `{"hosts": ["host1"], "state": "MAINTENANCE", "maintenance_at": "2020-01-01 00:00:00",
 			"workflow": "reboot", "metadata": {}}`,
-	} {
+	}
+	for path, body := range tests {
 		t.Run(path, func(t *testing.T) {
 			l := startLab(t, lab.Config{Standalone: 1})
-			r := newServerFixture(t, l, nil)
+			srv := newServerFixture(t, l)
 			require.NoError(t, l.InjectFault(lab.Fault{Op: "power.set", Kind: lab.Fail, Error: "denied"}))
 			var created createdIDs
-			require.NoError(t, json.Unmarshal([]byte(r.sendLine("POST "+path+" "+body).body), &created))
+			require.NoError(t, json.Unmarshal([]byte(srv.sendLine("POST "+path+" "+body).body), &created))
 			id := created.Job + created.Session
 			detail := reply{code: 202, header: http.Header{"Location": {"/jobs/" + id + "/detail"}}}
-			require.EqualValues(t, "failed", r.waitForJob(t, detail).State)
+			require.EqualValues(t, "failed", srv.waitForJob(t, detail).State)
 
-			got := r.sendLine("PUT " + path + "/" + id + " " + body)
+			got := srv.sendLine("PUT " + path + "/" + id + " " + body)
 
 			require.Equal(t, 200, got.code, got.body)
-			require.EqualValues(t, "done", r.waitForJob(t, detail).State)
+			require.EqualValues(t, "done", srv.waitForJob(t, detail).State)
 		})
 	}
 }

@@ -44,9 +44,11 @@ func newIssuer() *issuer {
 }
 
 func (i *issuer) RoundTrip(*http.Request) (*http.Response, error) {
-	if i.fetches.Add(1); i.isDown {
+	i.fetches.Add(1)
+	if i.isDown {
 		return nil, errors.New("connection refused")
 	}
+
 	w := httptest.NewRecorder()
 	unknown := object{"kty": "OKP", "crv": "Ed448", "x": "AA"}
 	err := json.NewEncoder(w).Encode(object{"keys": []any{unknown, i.key.Public()}})
@@ -54,8 +56,10 @@ func (i *issuer) RoundTrip(*http.Request) (*http.Response, error) {
 }
 
 func (i *issuer) newVerifier(c bearer.Config) *bearer.Verifier {
-	c.Issuers, c.Audience = []string{"https://other-name.example", realm}, "shasta"
-	c.Keys, c.Client = realm+"/certs", &http.Client{Transport: i}
+	c.Issuers = []string{"https://other-name.example", realm}
+	c.Audience = "shasta"
+	c.Keys = realm + "/certs"
+	c.Client = &http.Client{Transport: i}
 	return bearer.New(c)
 }
 
@@ -68,6 +72,7 @@ func (i *issuer) newRequest(t *testing.T, claims object) *http.Request {
 	maps.Copy(all, claims)
 	token, err := jwt.Signed(signer).Claims(all).Serialize()
 	require.NoError(t, err)
+
 	r := httptest.NewRequest(http.MethodGet, "/ncn/rebuild", nil)
 	r.Header.Set("Authorization", "Bearer "+token)
 	return r
@@ -77,17 +82,19 @@ func kindOf(_ api.Caller, err error) lifecycle.Kind { return lifecycle.KindOf(er
 
 // The claims are those of keycloak_setup.py in CSM's keycloak-installer.
 func TestServerAcceptsTheTokenOfCSM(t *testing.T) {
-	i, site := newIssuer(), fakes.NewCluster(t, fakes.Layout{Workers: 1}).Site()
-	tokens := i.newVerifier(bearer.Config{Claims: []string{"scope", "resource_access.shasta.roles"}})
+	keycloak := newIssuer()
+	site := fakes.NewCluster(t, fakes.Layout{Workers: 1}).Site()
+	tokens := keycloak.newVerifier(bearer.Config{Claims: []string{"scope", "resource_access.shasta.roles"}})
 	server := api.New(api.Config{Site: site, Jobs: job.New(site.Journal, ncn.Kind(site)), Authorize: tokens.Authorize})
 	status := func(scope, role string) int {
 		w := httptest.NewRecorder()
-		server.Handler().ServeHTTP(w, i.newRequest(t, object{
+		server.Handler().ServeHTTP(w, keycloak.newRequest(t, object{
 			"azp": "admin-client", "scope": scope, "resource_access": object{"shasta": object{"roles": []string{role}}},
 		}))
 		return w.Code
 	}
-	require.Equal(t, http.StatusOK, status("admin", "none"), "the scope of the seed")
+
+	require.Equal(t, http.StatusOK, status("admin", "none"), "the specification's scope")
 	require.Equal(t, http.StatusForbidden, status("profile email", "user"), "a user of CSM")
 	require.Equal(t, http.StatusOK, status("profile email", "admin"), "an administrator of CSM")
 }
@@ -97,75 +104,87 @@ func TestOnlyConfiguredClaimsGrantScopes(t *testing.T) {
 		return object{"resource_access": object{client: object{"roles": []any{1, role}}}}
 	}
 	csm := []string{"resource_access.shasta.roles"}
-	for name, c := range map[string]struct {
+
+	tests := map[string]struct {
 		config bearer.Config
 		claims object
 		want   []string
 	}{
-		"roles by default":       {bearer.Config{}, roles("shasta", "admin"), nil},
-		"role of another client": {bearer.Config{Claims: csm}, roles("grafana", "admin"), nil},
-		"scope, not configured":  {bearer.Config{Claims: csm}, object{"scope": "admin"}, nil},
+		"roles by default":       {config: bearer.Config{}, claims: roles("shasta", "admin")},
+		"role of another client": {config: bearer.Config{Claims: csm}, claims: roles("grafana", "admin")},
+		"scope, not configured":  {config: bearer.Config{Claims: csm}, claims: object{"scope": "admin"}},
 		"users may read": {
-			bearer.Config{Claims: csm, Read: "user"}, roles("shasta", "user"), []string{api.Read},
+			config: bearer.Config{Claims: csm, Read: "user"}, claims: roles("shasta", "user"), want: []string{api.Read},
 		},
-		"replaced value": {bearer.Config{Admin: "ops"}, object{"scope": "admin"}, nil},
+		"replaced value": {config: bearer.Config{Admin: "ops"}, claims: object{"scope": "admin"}},
 		"name with dots": {
-			bearer.Config{Claims: []string{"https://example.org/roles"}, Admin: "ops"},
-			object{"https://example.org/roles": []string{"ops"}}, []string{api.Admin},
+			config: bearer.Config{Claims: []string{"https://example.org/roles"}, Admin: "ops"},
+			claims: object{"https://example.org/roles": []string{"ops"}}, want: []string{api.Admin},
 		},
-	} {
-		i := newIssuer()
-		caller, err := i.newVerifier(c.config).Authorize(i.newRequest(t, c.claims))
-		require.NoError(t, err, name)
-		assert.Equal(t, api.Caller{Name: "someone", Scopes: c.want}, caller, name)
+	}
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			keycloak := newIssuer()
+
+			caller, err := keycloak.newVerifier(tt.config).Authorize(keycloak.newRequest(t, tt.claims))
+
+			require.NoError(t, err, name)
+			assert.Equal(t, api.Caller{Name: "someone", Scopes: tt.want}, caller, name)
+		})
 	}
 }
 
 func TestTokenThatIsNotValidYetIsRefused(t *testing.T) {
-	i := newIssuer()
-	early := i.newRequest(t, object{"nbf": time.Now().Add(time.Hour).Unix()})
-	require.Equal(t, lifecycle.Unauthenticated, kindOf(i.newVerifier(bearer.Config{}).Authorize(early)))
+	keycloak := newIssuer()
+	early := keycloak.newRequest(t, object{"nbf": time.Now().Add(time.Hour).Unix()})
+
+	require.Equal(t, lifecycle.Unauthenticated, kindOf(keycloak.newVerifier(bearer.Config{}).Authorize(early)))
 }
 
 func TestForgedTokensDoNotCauseAFetchEach(t *testing.T) {
 	for isDown, want := range map[bool]lifecycle.Kind{false: lifecycle.Unauthenticated, true: lifecycle.Unavailable} {
-		synctest.Test(t, func(t *testing.T) {
-			i := newIssuer()
-			i.isDown = isDown
-			v := i.newVerifier(bearer.Config{})
-			for range 60 {
-				sameID := newIssuer()
-				sameID.key.KeyID = i.key.KeyID
-				var requests sync.WaitGroup
-				for _, forger := range []*issuer{newIssuer(), sameID} {
-					r := forger.newRequest(t, nil)
-					requests.Go(func() { assert.Equal(t, want, kindOf(v.Authorize(r))) })
+		t.Run(string(want), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				keycloak := newIssuer()
+				keycloak.isDown = isDown
+				verifier := keycloak.newVerifier(bearer.Config{})
+
+				for range 60 {
+					sameID := newIssuer()
+					sameID.key.KeyID = keycloak.key.KeyID
+					var requests sync.WaitGroup
+					for _, forger := range []*issuer{newIssuer(), sameID} {
+						r := forger.newRequest(t, nil)
+						requests.Go(func() { assert.Equal(t, want, kindOf(verifier.Authorize(r))) })
+					}
+					requests.Wait()
+					time.Sleep(time.Second)
 				}
-				requests.Wait()
-				time.Sleep(time.Second)
-			}
-			require.EqualValues(t, 6, i.fetches.Load(), "fetches in a minute")
+
+				require.EqualValues(t, 6, keycloak.fetches.Load(), "one fetch every 10 seconds")
+			})
 		})
 	}
 }
 
 func TestKeysFollowTheIssuer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		i := newIssuer()
-		v := i.newVerifier(bearer.Config{})
-		require.Empty(t, kindOf(v.Authorize(i.newRequest(t, nil))))
+		keycloak := newIssuer()
+		verifier := keycloak.newVerifier(bearer.Config{})
+		require.Empty(t, kindOf(verifier.Authorize(keycloak.newRequest(t, nil))))
 
-		i.key = newIssuer().key
+		keycloak.key = newIssuer().key
 		time.Sleep(10 * time.Second)
-		token := i.newRequest(t, nil)
-		require.Empty(t, kindOf(v.Authorize(token)), "a new key")
+		token := keycloak.newRequest(t, nil)
+		require.Empty(t, kindOf(verifier.Authorize(token)), "a new key")
 
-		i.isDown = true
+		keycloak.isDown = true
 		time.Sleep(10 * time.Minute)
-		require.Empty(t, kindOf(v.Authorize(token)), "Keycloak's node is being rebuilt")
+		require.Empty(t, kindOf(verifier.Authorize(token)), "Keycloak's node is being rebuilt")
 
-		i.isDown, i.key = false, newIssuer().key
+		keycloak.isDown = false
+		keycloak.key = newIssuer().key
 		time.Sleep(10 * time.Second)
-		require.Equal(t, lifecycle.Unauthenticated, kindOf(v.Authorize(token)), "a withdrawn key")
+		require.Equal(t, lifecycle.Unauthenticated, kindOf(verifier.Authorize(token)), "a withdrawn key")
 	})
 }

@@ -20,13 +20,14 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// scrapeMetrics returns values by name and label values, without the prefix; of a histogram, the
-// sum.
-func scrapeMetrics(t *testing.T, c *metrics.Collector) map[string]float64 {
+// scrapeMetrics returns each metric's value, or a histogram's sum. A key is the name without
+// "lifecycle_", followed by the label values.
+func scrapeMetrics(t *testing.T, collector *metrics.Collector) map[string]float64 {
 	registry := prometheus.NewPedanticRegistry()
-	require.NoError(t, registry.Register(c))
+	require.NoError(t, registry.Register(collector))
 	families, err := registry.Gather()
 	require.NoError(t, err)
+
 	values := map[string]float64{}
 	for _, family := range families {
 		for _, m := range family.GetMetric() {
@@ -53,7 +54,8 @@ func flashKind() job.Kind {
 		job.Definition[flash, struct{}]{Rollout: func(_ string, f flash, _ struct{}) (*rollout.Rollout, error) {
 			plan := &lifecycle.Plan{ID: "flash", Kind: "flash", Target: f.Host, Steps: []lifecycle.Step{{
 				ID: "write", Effect: lifecycle.Idempotent, Do: func(context.Context) error {
-					if time.Sleep(90 * time.Second); f.Fails != "" {
+					time.Sleep(90 * time.Second)
+					if f.Fails != "" {
 						return f.Fails.Errorf("no response")
 					}
 					return nil
@@ -73,17 +75,19 @@ func setUp(t *testing.T) (*fakes.Cluster, *job.Service, *metrics.Collector) {
 	cluster := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 3})
 	site := cluster.Site()
 	jobs := job.New(site.Journal, ncn.Kind(site), flashKind())
-	c := metrics.New(site, jobs, nil)
-	return cluster, jobs.With(lifecycle.WithObserver(c.Observe)), c
+	collector := metrics.New(site, jobs, nil)
+	return cluster, jobs.With(lifecycle.WithObserver(collector.Observe)), collector
 }
 
 func TestJobsAndStepsAreCounted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, jobs, c := setUp(t)
+		_, jobs, collector := setUp(t)
+
 		require.NoError(t, jobs.Run(t.Context(), flash{Host: "ncn-w001"}))
 		require.NoError(t, jobs.Run(t.Context(), flash{Host: "ncn-w002"}))
 		_, err := jobs.Submit(t.Context(), flash{Host: "ncn-w003"})
 		require.NoError(t, err)
+
 		require.Equal(t, map[string]float64{
 			"jobs flash done":                          2,
 			"jobs flash open":                          1,
@@ -98,39 +102,42 @@ func TestJobsAndStepsAreCounted(t *testing.T) {
 			"collector_success jobs":                   1,
 			"collector_success nodes_armed":            1,
 			"collector_success runs_needing_attention": 1,
-		}, scrapeMetrics(t, c))
+		}, scrapeMetrics(t, collector))
 	})
 }
 
 func TestRunNeedsAttentionUntilItsNodeIsWorkedOnAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, jobs, c := setUp(t)
+		_, jobs, collector := setUp(t)
+
 		for _, host := range []string{"ncn-w001", "nid000001"} {
 			require.Error(t, jobs.Run(t.Context(), flash{host, lifecycle.Unknown}))
 		}
 		require.Error(t, jobs.Run(t.Context(), flash{"ncn-w002", lifecycle.Internal}))
-		for range 5 {
+		for range 5 { // read-only runs do not repair a node
 			require.NoError(t, jobs.Run(t.Context(), ncn.Spec{Op: ncn.OpValidate, Hosts: []string{"ncn-w001"}}))
 		}
-		assert.InDelta(t, 2, scrapeMetrics(t, c)["runs_needing_attention"], 0)
+		assert.InDelta(t, 2, scrapeMetrics(t, collector)["runs_needing_attention"], 0)
+
 		require.NoError(t, jobs.Run(t.Context(), flash{Host: "nid000001"}))
-		assert.InDelta(t, 1, scrapeMetrics(t, c)["runs_needing_attention"], 0)
+		assert.InDelta(t, 1, scrapeMetrics(t, collector)["runs_needing_attention"], 0)
 	})
 }
 
 func TestArmedNodesAreReadFromBSSAndNeverGuessed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster, jobs, c := setUp(t)
+		cluster, jobs, collector := setUp(t)
 		cluster.AllowArmed("ncn-w001")
 		for _, op := range []ncn.Op{ncn.OpBackup, ncn.OpDrain, ncn.OpWipe} {
 			require.NoError(t, jobs.Run(t.Context(), ncn.Spec{Op: op, Hosts: []string{"ncn-w001"}, Role: ncn.Worker}))
 		}
-		require.InDelta(t, 1, scrapeMetrics(t, c)["nodes_armed"], 0)
+		require.InDelta(t, 1, scrapeMetrics(t, collector)["nodes_armed"], 0)
 
 		cluster.Hang(fakes.Match{Op: fakes.BSSGet})
-		require.InDelta(t, 1, scrapeMetrics(t, c)["nodes_armed"], 0, "a second scrape at once asks nobody")
+		require.InDelta(t, 1, scrapeMetrics(t, collector)["nodes_armed"], 0, "the value is still cached")
+
 		time.Sleep(time.Minute)
-		values := scrapeMetrics(t, c)
+		values := scrapeMetrics(t, collector)
 		assert.NotContains(t, values, "nodes_armed")
 		assert.Subset(t, values, map[string]float64{"collector_success nodes_armed": 0, "collector_success jobs": 1})
 	})
@@ -143,18 +150,17 @@ func TestLockNamesItsJobAndItsPendingItems(t *testing.T) {
 			Name: "flash", Phase: ncn.Drained, Applies: ncn.Always,
 			Do: ncn.Func(func(context.Context, ncn.Task) error { return lifecycle.Internal.Errorf("bad checksum") }),
 		}}
-		jobs, began := job.New(site.Journal, ncn.Kind(site)), time.Now()
+		jobs := job.New(site.Journal, ncn.Kind(site))
+		began := time.Now()
 		id, err := jobs.Submit(t.Context(), ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"ncn-w001"}})
 		require.NoError(t, err)
 		require.Error(t, jobs.Execute(t.Context(), id))
 		time.Sleep(time.Hour)
+
 		values := scrapeMetrics(t, metrics.New(site, jobs, nil))
-		assert.InDelta(
-			t,
-			began.Unix(),
-			values["maintenance_lock_start_time_seconds "+id+" ncn-w001 reboot worker failed"],
-			60,
-		)
+
+		lockedAt := values["maintenance_lock_start_time_seconds "+id+" ncn-w001 reboot worker failed"]
+		assert.InDelta(t, began.Unix(), lockedAt, time.Minute.Seconds())
 		assert.InDelta(t, 1, values["maintenance_lock_pending flash ncn-w001 action"], 0)
 	})
 }
@@ -162,20 +168,22 @@ func TestLockNamesItsJobAndItsPendingItems(t *testing.T) {
 func TestWaitOfADeferredNodeIsMeasuredAcrossJobs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const gauge = "timer_wait_start_time_seconds ncn-w001 nightly"
-		cluster, _, c := setUp(t)
+		cluster, _, collector := setUp(t)
 		timer := ncn.Timer{Site: cluster.Site(), Spec: ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"ncn-w001"}}}
 		require.NoError(t, cluster.Machine("ncn-w001").PutFile("/run/reboot-required", fakes.File{Mode: 0o644}))
 		cluster.Kubernetes().Cordon("ncn-w001", "ops")
 		began := time.Now()
+
 		for range 2 {
 			_, err := timer.Run(t.Context())
 			require.ErrorIs(t, err, lifecycle.Deferred)
-			require.InDelta(t, began.Unix(), scrapeMetrics(t, c)[gauge], 60)
+			require.InDelta(t, began.Unix(), scrapeMetrics(t, collector)[gauge], 60)
 			time.Sleep(time.Hour)
 		}
+
 		cluster.Kubernetes().Uncordon("ncn-w001")
 		_, err := timer.Run(t.Context())
 		require.NoError(t, err)
-		require.NotContains(t, scrapeMetrics(t, c), gauge)
+		require.NotContains(t, scrapeMetrics(t, collector), gauge)
 	})
 }
