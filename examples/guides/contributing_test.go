@@ -72,6 +72,7 @@ func newClockKind(site *ncn.Site) job.Kind {
 		}
 		return plan(ctx, host)
 	}
+
 	return job.Define(job.Definition[clockSpec, struct{}]{
 		Rollout: func(_ string, spec clockSpec, _ struct{}) (*rollout.Rollout, error) {
 			return &rollout.Rollout{Hosts: spec.Hosts, Plan: plan, Planner: planFromJournal}, nil

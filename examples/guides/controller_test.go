@@ -30,10 +30,12 @@ func (r rebooter) Start(ctx context.Context) error {
 func (r rebooter) NeedLeaderElection() bool { return false } // every replica runs jobs
 
 func (r rebooter) reconcile(ctx context.Context, node, requestUID string) (job.Status, error) {
-	id, labels := "reboot-"+requestUID, map[string]string{"controller": "rebooter"}
+	id := "reboot-" + requestUID
+	labels := map[string]string{"controller": "rebooter"}
 	if status, err := r.jobs.Get(ctx, id); !errors.Is(err, lifecycle.NotFound) {
 		return status, err
 	}
+
 	open, err := r.jobs.List(ctx, job.Filter{Open: true, Labels: labels})
 	if err != nil {
 		return job.Status{}, err
@@ -41,6 +43,7 @@ func (r rebooter) reconcile(ctx context.Context, node, requestUID string) (job.S
 	if len(open) > 0 { // one job at a time
 		return job.Status{}, nil
 	}
+
 	policy := rollout.Policy{MaxUnavailable: rollout.IntOrPercent{Count: 1}}
 	spec := ncn.Spec{Op: ncn.OpReboot, Hosts: []string{node}, Policy: policy}
 	if _, err := r.jobs.Submit(ctx, spec, job.WithID(id), job.WithLabels(labels)); err != nil {
@@ -49,13 +52,14 @@ func (r rebooter) reconcile(ctx context.Context, node, requestUID string) (job.S
 	return r.jobs.Get(ctx, id)
 }
 
-// runReplica plays a process of the controller for some time, with a request for each node.
-// afterPass may be nil.
+// runReplica runs one replica of the controller for a while, with a reboot request for each node.
+// afterPass, which may be nil, runs after each round of reconciliation.
 func runReplica(t *testing.T, r rebooter, life time.Duration, nodes []string, afterPass func()) {
 	ctx, kill := context.WithTimeout(t.Context(), life)
 	defer kill()
 	served := make(chan error)
 	go func() { served <- r.Start(ctx) }()
+
 	for ; ctx.Err() == nil; time.Sleep(7 * time.Second) {
 		for _, node := range nodes {
 			_, err := r.reconcile(t.Context(), node, node)
@@ -74,9 +78,11 @@ func newKubeadmCluster(t *testing.T) *fakes.Cluster {
 
 func TestControllerRebootsEachNodeOnceAndOneAtATime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster, nodes := newKubeadmCluster(t), []string{"worker1", "worker2", "worker3", "worker4"}
+		cluster := newKubeadmCluster(t)
+		nodes := []string{"worker1", "worker2", "worker3", "worker4"}
 		site := cluster.Site()
 		require.False(t, newRebooter(site, "").NeedLeaderElection())
+
 		for range 20 { // restarts
 			runReplica(t, newRebooter(site, ""), 2*time.Minute, nodes, func() {
 				out, err := site.UnavailableNodes(t.Context())
@@ -84,6 +90,7 @@ func TestControllerRebootsEachNodeOnceAndOneAtATime(t *testing.T) {
 				require.LessOrEqual(t, len(out), 1)
 			})
 		}
+
 		var started []string
 		for _, call := range cluster.Calls() {
 			if call.Op == fakes.PowerSet && call.Detail == "on" {
@@ -100,7 +107,9 @@ func TestControllerWaitsWhileAnotherNodeIsOut(t *testing.T) {
 		cluster.Kubernetes().StopKubelet("worker2")
 		time.Sleep(10 * time.Minute)
 		r := newRebooter(cluster.Site(), "")
+
 		runReplica(t, r, 5*time.Minute, []string{"worker1"}, nil)
+
 		status, err := r.jobs.Get(t.Context(), "reboot-worker1", job.WithOverview)
 		require.NoError(t, err)
 		require.Equal(t, job.HostWaiting, status.Hosts[0].State)
@@ -110,7 +119,9 @@ func TestControllerWaitsWhileAnotherNodeIsOut(t *testing.T) {
 
 func TestControllerLeavesItsOwnNodeToAnotherReplica(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		site, nodes := newKubeadmCluster(t).Site(), []string{"worker1"}
+		site := newKubeadmCluster(t).Site()
+		nodes := []string{"worker1"}
+
 		r := newRebooter(site, "worker1")
 		runReplica(t, r, 5*time.Minute, nodes, nil)
 		status, err := r.jobs.Get(t.Context(), "reboot-worker1", job.WithOverview)

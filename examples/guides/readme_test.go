@@ -82,11 +82,12 @@ func TestReadmeUpgradesComputeNodes(t *testing.T) {
 }
 
 func TestReadmeResumesAnInterruptedComputeUpgrade(t *testing.T) {
-	for name, tc := range map[string]struct{ deadline, pause time.Duration }{
+	tests := map[string]struct{ deadline, pause time.Duration }{
 		"while draining":  {deadline: 10 * time.Minute},
 		"while booting":   {deadline: 65 * time.Minute},
 		"after a weekend": {deadline: 65 * time.Minute, pause: 72 * time.Hour},
-	} {
+	}
+	for name, tc := range tests {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				cluster := fakes.NewCluster(t, fakes.Layout{Compute: 4})

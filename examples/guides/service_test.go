@@ -45,6 +45,7 @@ func newCSMSite(gateway string, etcdURLs []string) *ncn.Site {
 	secrets := lifecycle.NewCredentialsFile("/etc/lifecycle/credentials.json")
 	tokens := csm.NewTokens(csm.TokensConfig{Gateway: gateway, Credentials: secrets, Name: "token"})
 	cray := csm.Config{Gateway: gateway, Tokens: tokens}
+
 	s := &ncn.Site{
 		Exec:    sshrun.New(sshrun.Config{KeyFile: "/root/.ssh/id_rsa", KnownHosts: "/etc/lifecycle/known_hosts"}),
 		Power:   power.Guard(ipmi.New(ipmi.Config{Credentials: secrets}), csm.NewLocks(cray)),
@@ -150,6 +151,7 @@ func cancelRequest(ctx context.Context, s *ncn.Site, id string) error {
 	if err := jobs.Join(ctx, id); lifecycle.StateOf(err) != lifecycle.StateCanceled {
 		return err
 	}
+
 	status, err := jobs.Get(ctx, id)
 	if err == nil && lifecycle.StateOf(status.Err()) != lifecycle.StateCanceled {
 		return status.Err() // the node needs manual intervention, for example to disarm it
@@ -167,6 +169,7 @@ func rebuildWorkers(ctx context.Context, jobs *job.Service, hosts []string) erro
 	if err := preview.Err(); err != nil {
 		return err // for example, a node would fail its preflight checks
 	}
+
 	for _, n := range ncn.PreviewDetailsOf(preview).Nodes {
 		fmt.Println(n.Node, "loses", len(n.Erases)+len(n.ErasesAtBoot), "disks")
 	}
@@ -194,6 +197,7 @@ func serveBootFiles(ctx context.Context) error {
 		return err
 	}
 	go func() { _ = nodes.Run(ctx, 2*time.Second) }() // reloads changed files
+
 	server := bootsrv.New(bootsrv.Config{
 		Content:  bootsrv.NewDir("/var/lib/bootsrv"),
 		Nodes:    nodes,
@@ -275,7 +279,8 @@ func TestRebuildWorkers(t *testing.T) {
 func TestRetriesReinstallOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 3})
-		site, recovery := cluster.Site(), time.Now().Add(30*time.Minute)
+		site := cluster.Site()
+		recovery := time.Now().Add(30 * time.Minute)
 		cluster.OnCall(func(c fakes.Call) error {
 			if c.Op == fakes.BSSGet && time.Now().Before(recovery) {
 				return lifecycle.Unavailable
@@ -304,28 +309,30 @@ func TestFailedBackupErasesNothing(t *testing.T) {
 }
 
 func TestCanceledRequestLeavesNothingArmed(t *testing.T) {
-	for _, canDisarm := range []bool{true, false} {
-		synctest.Test(t, func(t *testing.T) {
-			cluster := fakes.NewCluster(t, fakes.Layout{Workers: 3})
-			site := cluster.Site()
-			attempt, detach := context.WithTimeout(t.Context(), 3*time.Minute)
-			defer detach()
-			require.Error(t, rebuildOnce(attempt, site, "ncn-w001", "t1"))
-			cluster.OnCall(func(c fakes.Call) error {
-				if !canDisarm && c.Op == fakes.BSSGet {
-					return lifecycle.Denied
-				}
-				return nil
-			}, nil)
+	for name, canDisarm := range map[string]bool{"disarming succeeds": true, "disarming fails": false} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				cluster := fakes.NewCluster(t, fakes.Layout{Workers: 3})
+				site := cluster.Site()
+				attempt, detach := context.WithTimeout(t.Context(), 3*time.Minute)
+				defer detach()
+				require.Error(t, rebuildOnce(attempt, site, "ncn-w001", "t1"))
+				cluster.OnCall(func(c fakes.Call) error {
+					if !canDisarm && c.Op == fakes.BSSGet {
+						return lifecycle.Denied
+					}
+					return nil
+				}, nil)
 
-			err := cancelRequest(t.Context(), site, "t1")
+				err := cancelRequest(t.Context(), site, "t1")
 
-			require.Equal(t, canDisarm, err == nil, err)
-			cluster.OnCall(nil, nil)
-			require.ErrorIs(t, rebuildOnce(t.Context(), site, "ncn-w001", "t1"), lifecycle.Canceled)
-			states, err := site.NodeStates(t.Context(), "ncn-w001")
-			require.NoError(t, err)
-			require.Equal(t, !canDisarm, states[0].Armed)
+				require.Equal(t, canDisarm, err == nil, err)
+				cluster.OnCall(nil, nil)
+				require.ErrorIs(t, rebuildOnce(t.Context(), site, "ncn-w001", "t1"), lifecycle.Canceled)
+				states, err := site.NodeStates(t.Context(), "ncn-w001")
+				require.NoError(t, err)
+				require.Equal(t, !canDisarm, states[0].Armed)
+			})
 		})
 	}
 }

@@ -112,12 +112,12 @@ func TestSpecification(t *testing.T) {
 			require.NoError(t, err)
 			defer s.Close()
 
-			on := sampleLab{l, s, dir}
-			t.Run("lifecycle", on.testFlow)
-			t.Run("pre-rebuild", on.testPreRebuild)
-			t.Run("CRUS", on.testCRUS)
-			t.Run("Fenix", on.testFenix)
-			t.Run("boot", on.testBootEndpoints)
+			samples := sampleLab{l, s, dir}
+			t.Run("lifecycle", samples.testFlow)
+			t.Run("pre-rebuild", samples.testPreRebuild)
+			t.Run("CRUS", samples.testCRUS)
+			t.Run("Fenix", samples.testFenix)
+			t.Run("boot", samples.testBootEndpoints)
 			require.Empty(t, l.Violations())
 		})
 	}
@@ -131,9 +131,11 @@ type sampleLab struct {
 
 func (l sampleLab) testFlow(t *testing.T) {
 	image, _ := l.Cluster().Release().NextImages()
+
 	for range 2 { // the repeated call installs nothing
 		require.NoError(t, rebuildStepByStep(t.Context(), l.site.NCN.Host("ncn-w001"), "ticket-1", image.Version))
 	}
+
 	for _, n := range l.Nodes() {
 		require.Equal(t, n.Name == "ncn-w001", n.Generation == 2, n.Name)
 		require.Equal(t, n.Name == "ncn-w001", strings.Contains(n.Image, image.Version), n.Name)
@@ -150,14 +152,19 @@ func (l sampleLab) testPreRebuild(t *testing.T) {
 		return name
 	}
 	require.Equal(t, "ncn-m001", readFirstMaster())
+
 	require.NoError(t, prepareMaster(t.Context(), l.site.NCN))
+
 	require.Contains(t, []any{"ncn-m002", "ncn-m003"}, readFirstMaster())
 }
 
 func (l sampleLab) testCRUS(t *testing.T) {
 	session := l.site.Compute
-	session.ID, session.Journal = "sample", l.site.NCN.Journal
+	session.ID = "sample"
+	session.Journal = l.site.NCN.Journal
+
 	require.NoError(t, runCRUSSession(t.Context(), session))
+
 	status, err := l.site.Jobs().Get(t.Context(), session.ID, job.WithSteps)
 	require.NoError(t, err)
 	require.Equal(t, lifecycle.StateDone, status.State)
@@ -174,7 +181,9 @@ func (l sampleLab) testFenix(t *testing.T) {
 	env, err := os.ReadFile(filepath.Join(l.dir, "env.sh"))
 	require.NoError(t, err)
 	_, downloads, _ := strings.Cut(string(env), "DOWNLOADS=")
+
 	require.NoError(t, runFenixSession(t.Context(), l.site.Jobs(), strings.TrimSpace(downloads)))
+
 	for _, host := range []string{"ncn-w001", "ncn-w002", "ncn-w003"} {
 		for file, want := range map[string]string{"/etc/flash_bios": "bios", "/etc/patch_os": "kernel"} {
 			text, err := l.Cluster().Machine(host).ReadFile(file)
@@ -187,16 +196,23 @@ func (l sampleLab) testFenix(t *testing.T) {
 func (l sampleLab) testBootEndpoints(t *testing.T) {
 	server, err := newBootHandler(filepath.Join(l.dir, "clusterware", "root"))
 	require.NoError(t, err)
-	for path, want := range map[string]string{
+
+	tests := map[string]string{
 		"/kickstart/node.ks":                     "--hostname=n1",
 		"/ztp/script":                            "configuring the switch",
 		"/ignition/n1":                           "data:,n1",
 		"/install/client/download/tar/mypackage": "\x1f\x8b", // gzip
-	} {
-		r, w := httptest.NewRequest(http.MethodGet, path, nil), httptest.NewRecorder()
-		r.RemoteAddr = "127.0.0.1:1024"
-		server.ServeHTTP(w, r)
-		require.Contains(t, w.Body.String(), want, path)
+	}
+	for path, want := range tests {
+		t.Run(path, func(t *testing.T) {
+			r := httptest.NewRequest(http.MethodGet, path, nil)
+			w := httptest.NewRecorder()
+			r.RemoteAddr = "127.0.0.1:1024"
+
+			server.ServeHTTP(w, r)
+
+			require.Contains(t, w.Body.String(), want, path)
+		})
 	}
 	require.NoError(t, server.Close(t.Context()))
 }

@@ -16,7 +16,6 @@ import (
 	"github.com/ncnkit/lifecycle/examples/lab"
 	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/fakes"
-	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -83,7 +82,8 @@ func runUpgrade(siteFile, id string, dryRun bool, nodes []string) error {
 
 	ctx, interrupts, done := lifecycle.StopOnInterrupt(context.Background())
 	defer done()
-	jobs, spec := newUpgradeJobs(s.NCN).With(interrupts.Option()), newUpgradeSpec(nodes...)
+	jobs := newUpgradeJobs(s.NCN).With(interrupts.Option())
+	spec := newUpgradeSpec(nodes...)
 	if dryRun {
 		return previewUpgrade(ctx, jobs, spec)
 	}
@@ -145,13 +145,16 @@ func TestFakesCatchAMissingDrain(t *testing.T) {
 }
 
 func TestUpgradeOnTheLab(t *testing.T) {
-	level.SkipIfQuick(t, "waits for nodes in real time")
+	if testing.Short() {
+		t.Skip("waits for nodes in real time")
+	}
 
 	l, err := lab.Start(t.Context(), lab.Config{Dir: t.TempDir(), Kubeadm: true, Speed: 300})
 	require.NoError(t, err)
 	defer l.Close()
 
-	require.NoError(t, runUpgrade(l.SiteFile(), "nvme-1", false, []string{"worker1"}))
+	const dryRun = false
+	require.NoError(t, runUpgrade(l.SiteFile(), "nvme-1", dryRun, []string{"worker1"}))
 
 	conf, err := l.Cluster().Machine("worker1").ReadFile("/etc/modprobe.d/nvme.conf")
 	require.NoError(t, err)
