@@ -58,6 +58,7 @@ func (f *File) validateComputeSettings(wrong *fieldErrors) {
 	if c.Power && !f.hasBMCs() {
 		wrong.add("compute.power needs the address of each BMC: set nodes.<name>.bmc")
 	}
+
 	switch {
 	case c.BootDevice == "":
 	case !slices.Contains([]power.Device{power.PXE, power.Disk, power.DeviceNone}, c.BootDevice):
@@ -67,6 +68,7 @@ func (f *File) validateComputeSettings(wrong *fieldErrors) {
 	case c.BootDevice == power.Disk && len(c.Images) > 0:
 		wrong.add("compute.images needs a network boot: remove compute.bootDevice")
 	}
+
 	if c.HealthGrace != 0 && c.Image+c.Health == "" {
 		wrong.add("compute.healthGrace needs a check: set compute.health")
 	}

@@ -78,6 +78,7 @@ func validateValue(wrong *fieldErrors, path, key string, value json.RawMessage, 
 	default:
 		err = json.Unmarshal(value, reflect.New(t).Interface())
 	}
+
 	if err != nil {
 		wrong.add("%s %s", path, explainWrongType(key, value, t))
 	}

@@ -61,6 +61,7 @@ func (f *File) validateInventorySettings(wrong *fieldErrors) {
 	case f.Inventory == FromFile && len(f.Nodes) == 0:
 		wrong.add("nodes is missing: list all nodes with their roles, as in nodes: {n1: {role: worker}}")
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(f.Nodes)) {
 		switch n := f.Nodes[name]; {
 		case lifecycle.CheckName(name) != nil:

@@ -39,21 +39,27 @@ type Netboot struct {
 }
 
 func (n *Netboot) validate(wrong *fieldErrors) {
-	if u, err := url.Parse(n.URL); err != nil || u.Hostname() == "" || n.URL != "http://"+u.Host {
+	u, err := url.Parse(n.URL)
+	isBaseURL := err == nil && u.Hostname() != "" && n.URL == "http://"+u.Host
+	if !isBaseURL {
 		wrong.add("installer.netboot.url must be the URL at which nodes reach this machine, " +
 			"such as http://192.0.2.1:8080")
 	}
 	if _, _, err := net.SplitHostPort(n.Listen); err != nil && n.Listen != "" {
 		wrong.add("installer.netboot.listen must be an address with a port, such as :8080")
 	}
+
 	if n.Root == "" {
 		wrong.add("installer.netboot.root is missing: give the directory created by ncnctl bootsrv init --installer")
 	}
 	if _, err := ParseImage(n.Image); err != nil {
 		wrong.add("installer.netboot.image must be PATH/VERSION, such as debian/12")
 	}
+
 	for i, line := range n.AuthorizedKeys {
-		if _, _, _, _, err := ssh.ParseAuthorizedKey([]byte(line)); err != nil || strings.ContainsAny(line, "\r\n") {
+		_, _, _, _, err := ssh.ParseAuthorizedKey([]byte(line))
+		isOneKey := err == nil && !strings.ContainsAny(line, "\r\n")
+		if !isOneKey {
 			wrong.add(
 				"installer.netboot.authorizedKeys[%d] is not a public key: use one such as ssh-ed25519 AAAA...",
 				i,

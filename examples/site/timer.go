@@ -112,13 +112,15 @@ func (s *Site) notifyOfChanges(ctx context.Context, c TimerCall, file string) {
 		err = state.save(path) // a state that cannot be replaced may be stale
 	}
 
-	problems, age := c.listProblems(), time.Since(state.Sent)
+	problems := c.listProblems()
+	age := time.Since(state.Sent)
 	hasChanged := len(state.Done) > 0 || !slices.Equal(problems, state.Troubles)
 	mayBeStale := err != nil || age < 0 || age >= remindAfter
 	isReminderDue := len(problems) > 0 && mayBeStale
 	if !hasChanged && !isReminderDue {
 		return
 	}
+
 	if isSent := s.notify(ctx, c.newNotification(state.Done)); isSent && err == nil {
 		err = notificationState{Sent: time.Now(), Troubles: problems}.save(path)
 	}
