@@ -69,6 +69,7 @@ func TestErrorHasLineKeyAndAdvice(t *testing.T) {
 	for _, m := range mistakes {
 		t.Run(m.text, func(t *testing.T) {
 			_, err := parseSite([]byte(sixLines+m.text), t.TempDir())
+
 			require.Error(t, err)
 			t.Log(err)
 			require.Regexp(t, "^line "+strconv.Itoa(m.line)+": "+regexp.QuoteMeta(m.key), err.Error())
@@ -81,7 +82,7 @@ func TestErrorHasLineKeyAndAdvice(t *testing.T) {
 func TestErrorNeverShowsASecret(t *testing.T) {
 	const key = `"-----BEGIN OPENSSH PRIVATE KEY-----\nhunter2"`
 	with := func(line string) string { return sixLines + line }
-	for _, text := range []string{
+	texts := []string{
 		"hunter2",
 		with("password: hunter2"),
 		with("poll: hunter2"),
@@ -101,11 +102,16 @@ func TestErrorNeverShowsASecret(t *testing.T) {
 		strings.Replace(sixLines, "key: id", "key: "+key, 1),
 		strings.Replace(sixLines, "key: id", "credential: "+key, 1),
 		strings.Replace(sixLines, "journal: journal", "journalEtcd: {endpoints: ['u:hunter2@e']}", 1),
-	} {
-		_, err := parseSite([]byte(text), t.TempDir())
-		require.Error(t, err, text)
-		require.NotContains(t, err.Error(), "hunter2")
-		require.NotRegexp(t, goJargon, err.Error())
+	}
+	dir := t.TempDir() // a subtest's directory would have the secret in its name
+	for _, text := range texts {
+		t.Run(strings.TrimPrefix(text, sixLines), func(t *testing.T) {
+			_, err := parseSite([]byte(text), dir)
+
+			require.Error(t, err, text)
+			require.NotContains(t, err.Error(), "hunter2")
+			require.NotRegexp(t, goJargon, err.Error())
+		})
 	}
 }
 
@@ -151,9 +157,11 @@ func FuzzSiteFile(f *testing.F) {
 		if err != nil {
 			return
 		}
+
 		for _, problem := range file.validate() {
 			require.LessOrEqual(t, lines.find(problem), len(text))
 		}
+
 		// The check of keys accepts nothing that a strict decoder rejects.
 		value, err := yaml.YAMLToJSON([]byte(text))
 		require.NoError(t, err)

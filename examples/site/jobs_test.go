@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"os"
 	"path/filepath"
 	"testing"
 	"time"
@@ -64,6 +63,7 @@ func TestJobsOfOtherPrograms(t *testing.T) {
 	serving, stop := context.WithCancel(ctx)
 	ended := make(chan error, 1)
 	go func() { ended <- third.Serve(serving) }()
+
 	for _, id := range ids {
 		last, err := third.Wait(ctx, id)
 		require.NoError(t, err)
@@ -88,9 +88,11 @@ func TestSessionRebuildsAMaster(t *testing.T) {
 	s, err := site.Load(l.SiteFile())
 	require.NoError(t, err)
 	defer s.Close()
+
 	err = s.Jobs().Run(t.Context(),
 		maintenance.Session{Hosts: []string{"ncn-m002", "ncn-w001"}, State: "MAINTENANCE", Workflow: "rebuild",
 			StartAt: maintenance.Time{Time: time.Now()}})
+
 	require.NoError(t, err)
 	require.Equal(t, 2, l.Cluster().Machine("ncn-m002").Generation())
 	require.Equal(t, 2, l.Cluster().Machine("ncn-w001").Generation())
@@ -99,21 +101,21 @@ func TestSessionRebuildsAMaster(t *testing.T) {
 
 // A server of jobs removes the records of runs that ended long ago, and keeps the others.
 func TestOldRecordsAreRemoved(t *testing.T) {
-	file := filepath.Join(t.TempDir(), "site.yaml")
-	require.NoError(t, os.WriteFile(file, []byte(good), 0o600))
-	s, err := site.Load(file)
+	s, err := loadText(t, filepath.Join(t.TempDir(), "site.yaml"), validFile)
 	require.NoError(t, err)
-	defer s.Close()
-	for id, age := range map[string]time.Duration{
+	ages := map[string]time.Duration{
 		"old": site.DefaultKeep + time.Hour, "recent": site.DefaultKeep - time.Hour,
-	} {
+	}
+	for id, age := range ages {
 		now := func() time.Time { return time.Now().Add(-age) }
 		jobs := job.New(s.Journal, idleKind()).With(engine.WithClock(now))
 		require.NoError(t, jobs.Run(t.Context(), idleSpec{}, job.WithID(id)))
 	}
+
 	ctx, stop := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
 	go func() { ended <- s.Jobs().Serve(ctx) }()
+
 	require.Eventually(t, func() bool {
 		_, err := s.Journal.Records(t.Context(), "old")
 		return errors.Is(err, lifecycle.NotFound)

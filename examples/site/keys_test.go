@@ -1,9 +1,9 @@
 package site_test
 
 import (
+	"cmp"
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/json"
 	"encoding/pem"
 	"errors"
 	"fmt"
@@ -20,7 +20,6 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/crypto/ssh"
 	"golang.org/x/crypto/ssh/agent"
-	"sigs.k8s.io/yaml"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
@@ -36,54 +35,6 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-const worker = "ncn-w001"
-
-type logins map[string]map[string]string
-
-func startLab(t *testing.T) *lab.Lab { return startLabWith(t, lab.Config{}) }
-
-func startSecuredLab(t *testing.T) *lab.Lab {
-	return startLabWith(t, lab.Config{Secured: true, Masters: 1})
-}
-
-func startLabWith(t *testing.T, cfg lab.Config) *lab.Lab {
-	cfg.Dir, cfg.Workers, cfg.Speed = t.TempDir(), 2, 1000
-	l, err := lab.Start(t.Context(), cfg)
-	require.NoError(t, err)
-	t.Cleanup(func() { require.NoError(t, l.Close()) })
-	return l
-}
-
-// loadWith loads the lab's site file with further keys. $GATEWAY stands for the gateway's URL.
-func loadWith(t *testing.T, l *lab.Lab, keys string) *site.Site {
-	text, err := os.ReadFile(l.SiteFile())
-	require.NoError(t, err)
-	var file, more map[string]any
-	require.NoError(t, yaml.Unmarshal(text, &file))
-	require.NoError(t, yaml.Unmarshal([]byte(strings.ReplaceAll(keys, "$GATEWAY", file["gateway"].(string))), &more))
-	maps.Copy(file, more)
-	text, err = yaml.Marshal(file)
-	require.NoError(t, err)
-	path := filepath.Join(filepath.Dir(l.SiteFile()), "changed.yaml")
-	require.NoError(t, os.WriteFile(path, text, 0o600))
-	s, err := site.Load(path)
-	require.NoError(t, err)
-	t.Cleanup(func() { require.NoError(t, s.Close()) })
-	return s
-}
-
-func editCredentials(t *testing.T, l *lab.Lab, edit func(logins)) {
-	path := filepath.Join(filepath.Dir(l.SiteFile()), "credentials.json")
-	text, err := os.ReadFile(path)
-	require.NoError(t, err)
-	var all logins
-	require.NoError(t, json.Unmarshal(text, &all))
-	edit(all)
-	text, err = json.Marshal(all)
-	require.NoError(t, err)
-	require.NoError(t, os.WriteFile(path, text, 0o600))
-}
-
 // readPowerState needs the gateway's token, for the inventory, and the password of the BMC.
 func readPowerState(t *testing.T, s *site.Site) error {
 	nodes, err := s.NCN.Inventory.Nodes(t.Context())
@@ -96,28 +47,35 @@ func readPowerState(t *testing.T, s *site.Site) error {
 }
 
 func TestBMCPasswordsComeFromVaultOrSCSD(t *testing.T) {
-	l := startLab(t)
+	l := startLab(t, lab.Config{})
 	editCredentials(t, l, func(all logins) {
 		maps.DeleteFunc(all, func(name string, _ map[string]string) bool { return name != "token" })
 	})
-	for keys, want := range map[string]lifecycle.Kind{
+
+	tests := map[string]lifecycle.Kind{
 		"":           lifecycle.NotFound,
 		"scsd: true": "",
 		"vault: {url: $GATEWAY, role: lab, jwt: service-account-token}": "",
-		// The token of a service account is none of Vault, and a refusal does not lead on to SCSD.
+		// Vault rejects a service account token as its own, and a rejection does not fall back to
+		// SCSD.
 		"vault: {url: $GATEWAY, token: service-account-token}\nscsd: true": lifecycle.Denied,
-	} {
-		err := readPowerState(t, loadWith(t, l, keys))
-		require.Equal(t, want, lifecycle.KindOf(err), "%s: %v", keys, err)
+	}
+	for keys, want := range tests {
+		t.Run(cmp.Or(keys, "neither"), func(t *testing.T) {
+			err := readPowerState(t, loadWith(t, l, keys))
+
+			require.Equal(t, want, lifecycle.KindOf(err), "%s: %v", keys, err)
+		})
 	}
 }
 
 func TestGatewayTokenComesFromAKubernetesSecret(t *testing.T) {
-	l := startLab(t)
+	l := startLab(t, lab.Config{})
 	const keys = `credentials: ""
 scsd: true
 secrets: {token: {namespace: default, name: admin-client-auth, usernameKey: client-id, passwordKey: client-secret}}`
 	require.ErrorIs(t, readPowerState(t, loadWith(t, l, keys)), lifecycle.NotFound)
+
 	editCredentials(t, l, func(all logins) {
 		data := map[string]string{"client-id": all["token"]["username"], "client-secret": all["token"]["password"]}
 		require.NoError(t, l.SetSecret("default", "admin-client-auth", data))
@@ -126,7 +84,7 @@ secrets: {token: {namespace: default, name: admin-client-auth, usernameKey: clie
 }
 
 func TestVaultTokenComesFromACredential(t *testing.T) {
-	l := startLab(t)
+	l := startLab(t, lab.Config{})
 	s := loadWith(t, l, "vault: {url: $GATEWAY}")
 	editCredentials(t, l, func(all logins) {
 		maps.DeleteFunc(all, func(name string, _ map[string]string) bool { return name != "token" })
@@ -135,8 +93,9 @@ func TestVaultTokenComesFromACredential(t *testing.T) {
 	require.ErrorIs(t, readPowerState(t, s), lifecycle.Denied)
 
 	jwt := lifecycle.NewTokenFile(filepath.Join(filepath.Dir(l.SiteFile()), "service-account-token"))
-	token, err := csm.NewVaultLogin(csm.VaultLoginConfig{URL: s.File.Gateway, Role: "lab", JWT: jwt}).Token(t.Context(),
-		false)
+	login := csm.NewVaultLogin(csm.VaultLoginConfig{URL: s.File.Gateway, Role: "lab", JWT: jwt})
+	const refresh = false
+	token, err := login.Token(t.Context(), refresh)
 	require.NoError(t, err)
 	editCredentials(t, l, func(all logins) { all["vault"]["password"] = token.Reveal() })
 	require.NoError(t, readPowerState(t, s))
@@ -144,12 +103,14 @@ func TestVaultTokenComesFromACredential(t *testing.T) {
 
 // Each client of a service behind the gateway needs the CA.
 func TestPrivateCAReachesEveryClient(t *testing.T) {
-	l, ctx := startSecuredLab(t), t.Context()
+	ctx := t.Context()
+	l := startLab(t, lab.Config{Secured: true, Masters: 1})
 	const keys = `slurm: ncn-w002
 hsmNodes: {Compute: {}}
 scsd: false
 vault: {url: $GATEWAY, role: lab, jwt: service-account-token}`
 	s := loadWith(t, l, keys)
+
 	require.NoError(t, readPowerState(t, s))
 	_, err := s.CSM.BSS.Get(ctx, bss.Global)
 	require.NoError(t, err)
@@ -164,7 +125,7 @@ vault: {url: $GATEWAY, role: lab, jwt: service-account-token}`
 }
 
 func TestBucketTakesKeysOrARole(t *testing.T) {
-	l := startSecuredLab(t)
+	l := startLab(t, lab.Config{Secured: true, Masters: 1})
 	s := loadWith(t, l, "")
 	require.NoError(t, backup.CheckStoreRoundTrip(t.Context(), s.NCN.Backups))
 	keys, err := s.NCN.Credentials.Credential(t.Context(), "s3")
@@ -175,19 +136,22 @@ func TestBucketTakesKeysOrARole(t *testing.T) {
 	bucket := "s3: {endpoint: '" + s.File.S3.Endpoint +
 		"', plainHTTP: true, pathStyle: true, bucket: config-data, roleARN: '%s'}"
 	for role, works := range map[string]bool{"": false, lab.RoleARN: true, lab.RoleARN + "2": false} {
-		err := backup.CheckStoreRoundTrip(t.Context(), loadWith(t, l, fmt.Sprintf(bucket, role)).NCN.Backups)
-		require.Equal(t, works, err == nil, "role %q: %v", role, err)
+		t.Run(cmp.Or(role, "wrong keys and no role"), func(t *testing.T) {
+			err := backup.CheckStoreRoundTrip(t.Context(), loadWith(t, l, fmt.Sprintf(bucket, role)).NCN.Backups)
+			require.Equal(t, works, err == nil, "role %q: %v", role, err)
+		})
 	}
 }
 
 func TestSSHKeyComesFromAnAgent(t *testing.T) {
-	l := startLab(t)
+	l := startLab(t, lab.Config{})
 	text, err := os.ReadFile(filepath.Join(filepath.Dir(l.SiteFile()), "id_ed25519"))
 	require.NoError(t, err)
 	key, err := ssh.ParseRawPrivateKey(text)
 	require.NoError(t, err)
 	keyring := agent.NewKeyring()
 	require.NoError(t, keyring.Add(agent.AddedKey{PrivateKey: key}))
+
 	t.Chdir(t.TempDir()) // the path of a socket must be short
 	listener, err := new(net.ListenConfig).Listen(t.Context(), "unix", "agent")
 	require.NoError(t, err)
@@ -199,11 +163,12 @@ func TestSSHKeyComesFromAnAgent(t *testing.T) {
 	}()
 	t.Setenv("SSH_AUTH_SOCK", "agent")
 	s := loadWith(t, l, "ssh: {agent: true, knownHosts: known_hosts}")
+
 	require.NoError(t, ncn.Backup(t.Context(), s.NCN.Host(worker)))
 }
 
 func TestRebuildKeepsThePathsOfTheSite(t *testing.T) {
-	l := startLabWith(t, lab.Config{Masters: 1, Storage: 1})
+	l := startLab(t, lab.Config{Masters: 1, Storage: 1})
 	node := l.Cluster().Machine(worker)
 	require.NoError(t, node.PutFile("/opt/site/motd", fakes.File{Mode: 0o644, Data: []byte("welcome")}))
 	require.NoError(t, node.PutFile("/opt/other", fakes.File{Mode: 0o644}))
@@ -224,7 +189,7 @@ func TestRebuildKeepsThePathsOfTheSite(t *testing.T) {
 	require.Error(t, err)
 }
 
-func prefixesOf(t *testing.T, s *site.Site) (prefixes []string) {
+func listBackupPrefixes(t *testing.T, s *site.Site) (prefixes []string) {
 	all, err := backup.List(t.Context(), s.NCN.Backups, worker)
 	require.NoError(t, err)
 	for _, b := range all {
@@ -234,7 +199,7 @@ func prefixesOf(t *testing.T, s *site.Site) (prefixes []string) {
 }
 
 func TestEncryptedBackupsAreRetained(t *testing.T) {
-	l := startLab(t)
+	l := startLab(t, lab.Config{})
 	key, err := age.GenerateX25519Identity()
 	require.NoError(t, err)
 	s := loadWith(t, l, fmt.Sprintf("retain: {last: 1}\nencrypt: {recipients: [%s]}", key.Recipient()))
@@ -242,17 +207,17 @@ func TestEncryptedBackupsAreRetained(t *testing.T) {
 	plain.NCN.Now = func() time.Time { return time.Now().Add(-time.Hour) } // prefixes have whole seconds
 	require.NoError(t, ncn.Backup(t.Context(), plain.NCN.Host(worker)))
 	require.NoError(t, ncn.Backup(t.Context(), plain.NCN.Host(worker)))
-	old := prefixesOf(t, s)
+	old := listBackupPrefixes(t, s)
 	require.Len(t, old, 2)
 
 	s.NCN.Now = plain.NCN.Now
 	require.Error(t, ncn.Backup(t.Context(), s.NCN.Host(worker)), "without the private key, nothing can be verified")
-	require.Subset(t, prefixesOf(t, s), old)
+	require.Subset(t, listBackupPrefixes(t, s), old)
 
 	editCredentials(t, l, func(all logins) { all["age"] = map[string]string{"password": key.String()} })
 	s.NCN.Now = nil
 	require.NoError(t, ncn.Backup(t.Context(), s.NCN.Host(worker)))
-	left := prefixesOf(t, s)
+	left := listBackupPrefixes(t, s)
 	require.Len(t, left, 1)
 	require.NotContains(t, old, left[0])
 	_, err = backup.Verify(t.Context(), s.NCN.Backups, left[0])
@@ -262,7 +227,7 @@ func TestEncryptedBackupsAreRetained(t *testing.T) {
 }
 
 func TestBootNodesComeFromHSM(t *testing.T) {
-	l := startLab(t)
+	l := startLab(t, lab.Config{})
 	_, err := loadWith(t, l, "").HSMNodes(nil)
 	require.ErrorIs(t, err, lifecycle.Invalid)
 
@@ -280,7 +245,7 @@ func TestBootNodesComeFromHSM(t *testing.T) {
 }
 
 func TestActionsRunBeforeAndAfterANode(t *testing.T) {
-	l := startLabWith(t, lab.Config{Masters: 1})
+	l := startLab(t, lab.Config{Masters: 1})
 	s := loadWith(t, l, `actions:
   - {name: announce, phase: before-disruption, applies: always, host: ncn-m001, run: 'echo "$NODE" >/etc/announced'}
   - {name: other-role, phase: drained, applies: always, roles: [storage], run: exit 1}
@@ -289,7 +254,9 @@ func TestActionsRunBeforeAndAfterANode(t *testing.T) {
   - {name: stamp, phase: booted, applies: always, run: ': >/etc/stamped'}
 checks:
   - {name: stamped, run: test -e /etc/stamped}`)
+
 	require.NoError(t, ncn.Reboot(t.Context(), s.NCN.Host(worker)))
+
 	text, err := l.Cluster().Machine("ncn-m001").ReadFile("/etc/announced")
 	require.NoError(t, err)
 	require.Equal(t, worker+"\n", string(text))
@@ -298,7 +265,7 @@ checks:
 }
 
 func TestUpgradeRunsActionsAndChecksInTheirOrder(t *testing.T) {
-	l := startLabWith(t, lab.Config{Masters: 3})
+	l := startLab(t, lab.Config{Masters: 3})
 	note := func(name, place string) string {
 		const entry = "  - {name: %s, %s: %[1]s, applies: always, host: ncn-m002, run: 'echo %[1]s >>/etc/seen'}\n"
 		return fmt.Sprintf(entry, name, place)
@@ -306,7 +273,9 @@ func TestUpgradeRunsActionsAndChecksInTheirOrder(t *testing.T) {
 	s := loadWith(t, l, "actions:\n"+note("drained", "phase")+note("restored", "phase")+note("booted", "phase")+
 		note("upgraded", "phase")+"checks:\n"+note("planning", "before")+note("shutdown", "before"))
 	image, _ := l.Cluster().Release().NextImages()
+
 	require.NoError(t, ncn.Upgrade(t.Context(), s.NCN, []string{worker}, ncn.Spec{Image: &image}))
+
 	text, err := l.Cluster().Machine("ncn-m002").ReadFile("/etc/seen")
 	require.NoError(t, err)
 	require.Equal(t, []string{"planning", "shutdown", "drained", "restored", "booted", "upgraded"},
@@ -314,14 +283,16 @@ func TestUpgradeRunsActionsAndChecksInTheirOrder(t *testing.T) {
 }
 
 func TestLimitsReachTheLibrary(t *testing.T) {
-	s := loadWith(t, startLab(t), "limits: {maxUnavailable: 3, maxPerZone: 2, wait: 1ns}")
+	s := loadWith(t, startLab(t, lab.Config{}), "limits: {maxUnavailable: 3, maxPerZone: 2, wait: 1ns}")
+
 	require.Equal(t, ncn.Limits{MaxUnavailable: 3, MaxPerGroup: 2, DisruptionDeadline: 1}, s.NCN.Limits)
 }
 
 func TestTimeoutsReachTheLibrary(t *testing.T) {
-	s := loadWith(t, startLab(t),
+	s := loadWith(t, startLab(t, lab.Config{}),
 		"timeouts: {boot: 1ns, drain: 2ns, capacity: 3ns, services: 4ns, configuration: 5ns, validation: 6ns, "+
 			"outage: 7ns, install: 8ns}")
+
 	want := ncn.Timeouts{
 		Boot: 1, Drain: 2, Capacity: 3, Services: 4, Configuration: 5, Validation: 6, Outage: 7, Install: 8,
 	}
@@ -329,7 +300,7 @@ func TestTimeoutsReachTheLibrary(t *testing.T) {
 }
 
 func TestRedfishTakesAnAuthorityAndASystem(t *testing.T) {
-	l := startLabWith(t, lab.Config{Redfish: true})
+	l := startLab(t, lab.Config{Redfish: true})
 	dialer := tls.Dialer{Config: &tls.Config{InsecureSkipVerify: true}} //nolint:gosec // fetches the certificate
 	conn, err := dialer.DialContext(t.Context(), "tcp", loadWith(t, l, "").File.Nodes[worker].BMC)
 	require.NoError(t, err)
@@ -337,42 +308,52 @@ func TestRedfishTakesAnAuthorityAndASystem(t *testing.T) {
 	require.NoError(t, conn.Close())
 	require.NoError(t, os.WriteFile(filepath.Join(filepath.Dir(l.SiteFile()), "bmc.pem"),
 		pem.EncodeToMemory(certificate), 0o600))
-	for keys, works := range map[string]bool{
+
+	tests := map[string]bool{
 		"bmcs: {protocols: [redfish]}":                                             false,
 		"bmcs: {protocols: [redfish], ca: bmc.pem}":                                true,
 		"bmcs: {protocols: [redfish]}\nca: bmc.pem":                                true,
 		"bmcs: {protocols: [redfish], ca: bmc.pem, systems: {x3000c0s1b0: other}}": false,
-	} {
-		err := readPowerState(t, loadWith(t, l, keys))
-		require.Equal(t, works, err == nil, "%s: %v", keys, err)
+	}
+	for keys, works := range tests {
+		t.Run(keys, func(t *testing.T) {
+			err := readPowerState(t, loadWith(t, l, keys))
+
+			require.Equal(t, works, err == nil, "%s: %v", keys, err)
+		})
 	}
 }
 
 // A wrong value shows that a key reaches its adapter.
 func TestKeysReachTheirAdapters(t *testing.T) {
-	l := startLab(t)
+	l := startLab(t, lab.Config{})
 	const login = "ssh: {key: id_ed25519, knownHosts: known_hosts, %s}"
 	use := func(s *site.Site) error {
 		_, kubeErr := s.NCN.Kube.Nodes(t.Context())
 		return errors.Join(kubeErr, readPowerState(t, s), ncn.Backup(t.Context(), s.NCN.Host(worker)))
 	}
 	require.NoError(t, use(loadWith(t, l, fmt.Sprintf(login, ""))))
-	for _, keys := range []string{
+
+	wrongKeys := []string{
 		fmt.Sprintf(login, "certificate: none.pub"),
 		fmt.Sprintf(login, "proxyJump: '127.0.0.1:1'"),
 		"kubeContext: other",
 		"bmcs: {cipherSuites: [0]}",
 		"bmcs: {privilege: king}",
-	} {
-		require.Error(t, use(loadWith(t, l, keys)), keys)
+	}
+	for _, keys := range wrongKeys {
+		t.Run(keys, func(t *testing.T) {
+			require.Error(t, use(loadWith(t, l, keys)), keys)
+		})
 	}
 }
 
 func TestSiteFileNamesWorkflows(t *testing.T) {
-	l := startLabWith(t, lab.Config{Masters: 1})
+	l := startLab(t, lab.Config{Masters: 1})
 	session := maintenance.Session{Hosts: []string{worker}, State: "MAINTENANCE", Workflow: "restart"}
 	require.NoError(t, session.Merge([]byte(`{"maintenance_at": "2020-01-01 00:00:00"}`)))
 	require.ErrorIs(t, loadWith(t, l, "").Jobs().Run(t.Context(), session), lifecycle.Invalid)
+
 	boot := l.Cluster().Machine(worker).BootID()
 	s := loadWith(t, l, "maintenance: {workflows: {restart: {op: reboot}}}")
 	require.NoError(t, s.Jobs().Run(t.Context(), session))
@@ -380,16 +361,20 @@ func TestSiteFileNamesWorkflows(t *testing.T) {
 }
 
 func TestCheckDefersItsNodeUnlessClusterWide(t *testing.T) {
-	l := startLab(t)
+	l := startLab(t, lab.Config{})
 	for isClusterWide, want := range map[bool]string{false: "deferred", true: "failed"} {
-		told := filepath.Join(t.TempDir(), "told")
-		s := loadWith(t, l, fmt.Sprintf("notify: {run: 'echo $EVENT $STATE >%s'}\n"+
-			"checks: [{name: idle, before: planning, run: 'exit 1', clusterWide: %t}]", told, isClusterWide))
-		spec := ncn.Spec{Op: ncn.OpReboot, Hosts: []string{worker}}
-		spec.Policy.MaxUnavailable.Count = 1
-		require.ErrorAs(t, s.Jobs().Run(t.Context(), spec), new(*ncn.CheckError))
-		notice, err := os.ReadFile(told)
-		require.NoError(t, err)
-		require.Equal(t, "needs-attention "+want+"\n", string(notice))
+		t.Run(want, func(t *testing.T) {
+			file := filepath.Join(t.TempDir(), "notification")
+			s := loadWith(t, l, fmt.Sprintf("notify: {run: 'echo $EVENT $STATE >%s'}\n"+
+				"checks: [{name: idle, before: planning, run: 'exit 1', clusterWide: %t}]", file, isClusterWide))
+			spec := ncn.Spec{Op: ncn.OpReboot, Hosts: []string{worker}}
+			spec.Policy.MaxUnavailable.Count = 1
+
+			require.ErrorAs(t, s.Jobs().Run(t.Context(), spec), new(*ncn.CheckError))
+
+			notification, err := os.ReadFile(file)
+			require.NoError(t, err)
+			require.Equal(t, "needs-attention "+want+"\n", string(notification))
+		})
 	}
 }

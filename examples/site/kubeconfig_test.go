@@ -25,11 +25,6 @@ func useEmptyHome(t *testing.T) string {
 	return home
 }
 
-func writeText(t *testing.T, path, text string) {
-	require.NoError(t, os.MkdirAll(filepath.Dir(path), 0o700))
-	require.NoError(t, os.WriteFile(path, []byte(text), 0o600))
-}
-
 // formatKubeconfig returns a kubeconfig whose contexts all lead to a cluster with the given keys.
 // The first context is the current one, and gives the cluster its name.
 func formatKubeconfig(cluster string, contexts ...string) string {
@@ -68,26 +63,27 @@ func generateSiteFile(t *testing.T, kind string) (f site.File) {
 
 func TestGeneratedFileNamesTheClusterOfKubectl(t *testing.T) {
 	list := func(files ...string) string { return strings.Join(files, string(filepath.ListSeparator)) }
-	for name, c := range map[string]struct{ kind, variable, wantFile, wantContext string }{
+	tests := map[string]struct{ kind, variable, wantFile, wantContext string }{
 		"default":           {"kubernetes", "", ".kube/config", "home"},
 		"netboot":           {"netboot", "", ".kube/config", "home"},
 		"csm":               {"csm", "a", "a", "007"},
 		"relative path":     {"kubernetes", "a", "a", "007"},
 		"list":              {"kubernetes", list("", "missing", "a", "b"), "a", "007"},
 		"separate selector": {"kubernetes", list("selector", "a", "b"), "b", "b: #1"},
-	} {
+	}
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			home := useEmptyHome(t)
-			t.Setenv("KUBECONFIG", c.variable)
-			writeText(t, ".kube/config", formatKubeconfig(firstServer, "home"))
-			writeText(t, "a", formatKubeconfig(firstServer, "007"))
-			writeText(t, "b", formatKubeconfig(firstServer, "b", "b: #1"))
-			writeText(t, "selector", `current-context: "b: #1"`)
+			t.Setenv("KUBECONFIG", tt.variable)
+			writeFile(t, ".kube/config", formatKubeconfig(firstServer, "home"))
+			writeFile(t, "a", formatKubeconfig(firstServer, "007"))
+			writeFile(t, "b", formatKubeconfig(firstServer, "b", "b: #1"))
+			writeFile(t, "selector", `current-context: "b: #1"`)
 
-			f := generateSiteFile(t, c.kind)
+			f := generateSiteFile(t, tt.kind)
 
-			require.Equal(t, filepath.Join(home, c.wantFile), f.Kubeconfig)
-			require.Equal(t, c.wantContext, f.KubeContext)
+			require.Equal(t, filepath.Join(home, tt.wantFile), f.Kubeconfig)
+			require.Equal(t, tt.wantContext, f.KubeContext)
 			require.Equal(t, "https://127.0.0.1:1", f.KubeIdentity)
 		})
 	}
@@ -108,8 +104,8 @@ func TestGeneratedFileNamesAKubeconfigThatIsYetToBeCreated(t *testing.T) {
 func TestNoFileIsGeneratedWhileKubectlUsesAnotherClusterThanTheNamedOne(t *testing.T) {
 	useEmptyHome(t)
 	t.Setenv("KUBECONFIG", "first"+string(filepath.ListSeparator)+"second")
-	writeText(t, "first", formatKubeconfig(firstServer, "production-admin", "production"))
-	writeText(t, "second", formatKubeconfig(secondServer, "staging"))
+	writeFile(t, "first", formatKubeconfig(firstServer, "production-admin", "production"))
+	writeFile(t, "second", formatKubeconfig(secondServer, "staging"))
 
 	err := site.WriteTemplateFile("site.yaml", "kubernetes", "staging")
 
@@ -121,19 +117,20 @@ func TestNoFileIsGeneratedWhileKubectlUsesAnotherClusterThanTheNamedOne(t *testi
 }
 
 func TestNoFileIsGeneratedForAnUnusableKubeconfig(t *testing.T) {
-	for name, files := range map[string][2]string{
+	tests := map[string][2]string{
 		"damaged":    {"{", ""},
 		"missing CA": {formatKubeconfig(firstServer+", certificate-authority: missing.crt", "a"), ""},
 		// kubectl would use the first file's server, and the site the second file's.
 		"cluster in another file": {
 			"clusters: [{name: a, cluster: {" + firstServer + "}}]", formatKubeconfig(secondServer, "a"),
 		},
-	} {
+	}
+	for name, files := range tests {
 		t.Run(name, func(t *testing.T) {
 			useEmptyHome(t)
 			t.Setenv("KUBECONFIG", "first"+string(filepath.ListSeparator)+"second")
-			writeText(t, "first", files[0])
-			writeText(t, "second", files[1])
+			writeFile(t, "first", files[0])
+			writeFile(t, "second", files[1])
 
 			require.ErrorIs(t, site.WriteTemplateFile("site.yaml", "kubernetes", "a"), lifecycle.Invalid)
 
@@ -147,36 +144,41 @@ func TestKubeconfigOfAnotherClusterIsRefused(t *testing.T) {
 	own, other := newCA(t), newCA(t)
 	const ownFile, otherFile = ", certificate-authority: own.crt", ", certificate-authority: other.crt"
 	const insecure = ", insecure-skip-tls-verify: true"
-	for name, c := range map[string]struct {
+	withOwnCA := firstServer + inlineCA(own)
+
+	tests := map[string]struct {
 		atInit, later string
 		isRefused     bool
 	}{
-		"another CA":               {firstServer + inlineCA(own), firstServer + inlineCA(other), true},
-		"another CA file":          {firstServer + ownFile, firstServer + otherFile, true},
-		"CA removed":               {firstServer + inlineCA(own), firstServer + insecure, true},
-		"another master":           {firstServer + inlineCA(own), secondServer + inlineCA(own), false},
-		"CA moved to a file":       {firstServer + inlineCA(own), firstServer + ownFile, false},
-		"CA rotation in progress":  {firstServer + inlineCA(own), firstServer + inlineCA(other+own), false},
-		"system roots":             {firstServer, firstServer, false},
-		"system roots, other host": {firstServer, secondServer, true},
-		"insecure, other host":     {firstServer + insecure, secondServer + insecure, true},
-		"HTTP, other host":         {`server: "http://127.0.0.1:1"`, `server: "http://127.0.0.1:2"`, true},
-	} {
+		"another CA":               {atInit: withOwnCA, later: firstServer + inlineCA(other), isRefused: true},
+		"another CA file":          {atInit: firstServer + ownFile, later: firstServer + otherFile, isRefused: true},
+		"CA removed":               {atInit: withOwnCA, later: firstServer + insecure, isRefused: true},
+		"another master":           {atInit: withOwnCA, later: secondServer + inlineCA(own)},
+		"CA moved to a file":       {atInit: withOwnCA, later: firstServer + ownFile},
+		"CA rotation in progress":  {atInit: withOwnCA, later: firstServer + inlineCA(other+own)},
+		"system roots":             {atInit: firstServer, later: firstServer},
+		"system roots, other host": {atInit: firstServer, later: secondServer, isRefused: true},
+		"insecure, other host":     {atInit: firstServer + insecure, later: secondServer + insecure, isRefused: true},
+		"HTTP, other host": {
+			atInit: `server: "http://127.0.0.1:1"`, later: `server: "http://127.0.0.1:2"`, isRefused: true,
+		},
+	}
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			useEmptyHome(t)
-			writeText(t, ".kube/own.crt", own)
-			writeText(t, ".kube/other.crt", other)
-			writeText(t, ".kube/config", formatKubeconfig(c.atInit, "kubernetes-admin@kubernetes"))
+			writeFile(t, ".kube/own.crt", own)
+			writeFile(t, ".kube/other.crt", other)
+			writeFile(t, ".kube/config", formatKubeconfig(tt.atInit, "kubernetes-admin@kubernetes"))
 			generateSiteFile(t, "kubernetes")
 			running, err := site.Load("etc/site.yaml") // a server that has not used Kubernetes yet
 			require.NoError(t, err)
 			defer running.Close()
 
-			writeText(t, ".kube/config", formatKubeconfig(c.later, "kubernetes-admin@kubernetes"))
+			writeFile(t, ".kube/config", formatKubeconfig(tt.later, "kubernetes-admin@kubernetes"))
 			_, callErr := running.NCN.Kube.Nodes(t.Context())
 			loaded, loadErr := site.Load("etc/site.yaml")
 
-			if c.isRefused {
+			if tt.isRefused {
 				require.ErrorIs(t, loadErr, lifecycle.Invalid)
 				require.ErrorIs(t, callErr, lifecycle.Invalid)
 				return
@@ -190,9 +192,9 @@ func TestKubeconfigOfAnotherClusterIsRefused(t *testing.T) {
 
 func TestKubeconfigWithoutTheRecordedContextIsRefused(t *testing.T) {
 	useEmptyHome(t)
-	writeText(t, ".kube/config", formatKubeconfig(firstServer, "staging"))
+	writeFile(t, ".kube/config", formatKubeconfig(firstServer, "staging"))
 	generateSiteFile(t, "kubernetes")
-	writeText(t, ".kube/config", formatKubeconfig(secondServer, "production"))
+	writeFile(t, ".kube/config", formatKubeconfig(secondServer, "production"))
 
 	_, err := site.Load("etc/site.yaml")
 
@@ -203,13 +205,13 @@ func TestSeveralContextsRequireKubeContext(t *testing.T) {
 	const handwritten = "cluster: staging\ninventory: kubernetes\nkubeconfig: config\njournal: journal\n" +
 		"ssh: {key: id, knownHosts: known_hosts}\n"
 	useEmptyHome(t)
-	writeText(t, "site.yaml", handwritten)
-	writeText(t, "config", formatKubeconfig(firstServer, "staging"))
+	writeFile(t, "site.yaml", handwritten)
+	writeFile(t, "config", formatKubeconfig(firstServer, "staging"))
 	running, err := site.Load("site.yaml")
 	require.NoError(t, err)
 	defer running.Close()
 
-	writeText(t, "config", formatKubeconfig(firstServer, "production", "staging"))
+	writeFile(t, "config", formatKubeconfig(firstServer, "production", "staging"))
 	_, callErr := running.NCN.Kube.Nodes(t.Context())
 	_, loadErr := site.Load("site.yaml")
 
@@ -217,19 +219,20 @@ func TestSeveralContextsRequireKubeContext(t *testing.T) {
 	require.ErrorContains(t, callErr, lineToAdd)
 	require.ErrorContains(t, loadErr, lineToAdd)
 
-	writeText(t, "site.yaml", handwritten+lineToAdd)
+	writeFile(t, "site.yaml", handwritten+lineToAdd)
 	corrected, err := site.Load("site.yaml")
 	require.NoError(t, err)
 	require.NoError(t, corrected.Close())
 }
 
 func TestClusterIsNamedAfterTheContextByDefault(t *testing.T) {
-	for context, want := range map[string]string{
+	tests := map[string]string{
 		"prod": "prod", "admin@prod": "prod", "arn:aws:eks:eu-west-1:1:cluster/prod": "prod", "my lab": "kubernetes",
-	} {
+	}
+	for context, want := range tests {
 		t.Run(context, func(t *testing.T) {
 			useEmptyHome(t)
-			writeText(t, ".kube/config", formatKubeconfig(firstServer, context))
+			writeFile(t, ".kube/config", formatKubeconfig(firstServer, context))
 
 			require.NoError(t, site.WriteTemplateFile("site.yaml", "kubernetes", ""))
 

@@ -28,10 +28,12 @@ func (l localShell) Run(ctx context.Context, node lifecycle.Node, c lifecycle.Co
 	if c.Name != "site.move" {
 		return fakes.New(fakes.Layout{Masters: 3}).Exec().Run(ctx, node, c)
 	}
+
 	archive, _ := io.ReadAll(c.Stdin)
 	if l.edit != nil {
 		archive = l.edit(archive)
 	}
+
 	cmd := exec.CommandContext(ctx, "sh", "-c", c.Script)
 	cmd.Stdin = io.MultiReader(strings.NewReader(strings.Join(c.Args, "\n")+"\n"), bytes.NewReader(archive))
 	out, err := cmd.CombinedOutput()
@@ -50,10 +52,7 @@ func (localShell) JumpHostBootIDs(context.Context) []string                    {
 
 func TestMoveLeavesOneCopyInUse(t *testing.T) {
 	here, there := t.TempDir(), filepath.Join(t.TempDir(), "new place")
-	write := func(dir, name, text string) {
-		require.NoError(t, os.MkdirAll(filepath.Dir(filepath.Join(dir, name)), 0o700))
-		require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
-	}
+	write := func(dir, name, text string) { writeFile(t, filepath.Join(dir, name), text) }
 	write(here, "site.yaml",
 		"{cluster: c, inventory: kubernetes, kubeconfig: k, journal: j, backups: b, ssh: {key: id, knownHosts: kh}}")
 	write(here, "kh", "old keys")
@@ -66,28 +65,34 @@ func TestMoveLeavesOneCopyInUse(t *testing.T) {
 	}
 	move := func(from, to string, shell localShell) error {
 		s := load(from)
-		s.NCN.Exec, s.NCN.Kube = shell, nil
+		s.NCN.Exec = shell
+		s.NCN.Kube = nil
 		return s.MoveStateToNode(t.Context(), "ncn-m002", to)
 	}
-	for _, edit := range []func([]byte) []byte{
+
+	// If the archive is truncated or corrupted in transit, the original stays in use.
+	damages := []func([]byte) []byte{
 		func(b []byte) []byte { return b[:1024] },
 		func(b []byte) []byte { return bytes.Replace(b, []byte("precious"), []byte("previous"), 1) },
-	} {
+	}
+	for _, edit := range damages {
 		require.Error(t, move(here, there, localShell{edit: edit}))
 		require.NoDirExists(t, there)
 		require.NoError(t, load(here).Journal.(*journal.Dir).CheckNotMoved())
 	}
 	require.Error(t, move(here, t.TempDir(), localShell{}), "the directory exists")
 
+	// If the response is lost, the original is retired. A retry must not overwrite the copy.
 	require.ErrorIs(t, move(here, there, localShell{loseResponse: true}), lifecycle.Unknown)
 	require.ErrorAs(t, load(here).Journal.(*journal.Dir).CheckNotMoved(), new(*journal.MovedError))
 	write(there, "known_hosts", "new keys")
 	require.NoError(t, move(here, there, localShell{}))
 	moved := load(there)
 	require.NoError(t, moved.Journal.(*journal.Dir).CheckNotMoved())
-	for name, want := range map[string]string{
+	wantFiles := map[string]string{
 		moved.File.SSH.KnownHosts: "new keys", moved.File.Backups + "/n1/files.tar": "precious",
-	} {
+	}
+	for name, want := range wantFiles {
 		text, err := os.ReadFile(name)
 		require.NoError(t, err)
 		require.Equal(t, want, string(text))
@@ -100,13 +105,11 @@ func TestMoveLeavesOneCopyInUse(t *testing.T) {
 }
 
 func TestJournalInEtcdIsNotMoved(t *testing.T) {
-	file := filepath.Join(t.TempDir(), "site.yaml")
-	require.NoError(t, os.WriteFile(file,
-		[]byte(`{cluster: c, inventory: kubernetes, kubeconfig: k, ssh: {key: id, knownHosts: kh},
-  journalEtcd: {endpoints: ["http://127.0.0.1:1"]}}`), 0o600))
-	s, err := site.Load(file)
+	const text = `{cluster: c, inventory: kubernetes, kubeconfig: k, ssh: {key: id, knownHosts: kh},
+  journalEtcd: {endpoints: ["http://127.0.0.1:1"]}}`
+	s, err := loadText(t, filepath.Join(t.TempDir(), "site.yaml"), text)
 	require.NoError(t, err)
-	defer s.Close()
 	s.NCN.Inventory = fakes.NewCluster(t, fakes.Layout{Masters: 3}).Site().Inventory
+
 	require.ErrorIs(t, s.MoveStateToNode(t.Context(), "ncn-m002", "/var/lib/ncnctl"), lifecycle.Invalid)
 }

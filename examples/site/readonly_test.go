@@ -19,69 +19,74 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
+// A validation, which any reader may request, does not lock its node against a rebuild.
 func TestReaderCannotKeepAnAdministratorFromANode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const node = "ncn-w002"
-		w := fakes.NewCluster(t, fakes.Layout{Masters: 3, Workers: 3, Storage: 3})
-		n := w.Site()
-		jobs := site.NewJobService(n, crus.Session{}, maintenance.Config{})
+		cluster := fakes.NewCluster(t, fakes.Layout{Masters: 3, Workers: 3, Storage: 3})
+		ncnSite := cluster.Site()
+		jobs := site.NewJobService(ncnSite, crus.Session{}, maintenance.Config{})
 		ctx, stop := context.WithCancel(t.Context())
 		ended := make(chan error)
 		go func() { ended <- jobs.Serve(ctx) }()
 		defer func() { stop(); <-ended }()
-		begin := func(verb ncn.Op, waive ncn.Waivers) string {
-			id, err := jobs.Submit(ctx, ncn.Spec{Op: verb, Role: ncn.Worker, Hosts: []string{node}, Waive: waive})
-			require.NoError(t, err, verb)
+		submit := func(op ncn.Op, waive ncn.Waivers) string {
+			id, err := jobs.Submit(ctx, ncn.Spec{Op: op, Role: ncn.Worker, Hosts: []string{node}, Waive: waive})
+			require.NoError(t, err, op)
 			return rollout.RunID(id, node)
 		}
 		status := func(run string) journal.Status {
-			s, err := journal.ReadStatus(ctx, n.Journal, run)
+			s, err := journal.ReadStatus(ctx, ncnSite.Journal, run)
 			require.NoError(t, err)
 			return s
 		}
 
-		w.FailGossTest(node, "clock")
-		validation := begin("validate", nil)
+		cluster.FailGossTest(node, "clock")
+		validation := submit("validate", nil)
 		time.Sleep(30 * time.Minute)
 		require.Equal(t, lifecycle.StateOpen, status(validation).State)
-		boot := w.Machine(node).BootID()
-		rebuild := begin("rebuild", ncn.Waivers{"validate-before": "the rebuild is the repair"})
+
+		boot := cluster.Machine(node).BootID()
+		rebuild := submit("rebuild", ncn.Waivers{"validate-before": "the rebuild is the repair"})
 		time.Sleep(25 * time.Minute)
-		require.NotEqual(t, boot, w.Machine(node).BootID())
+		require.NotEqual(t, boot, cluster.Machine(node).BootID())
 
 		time.Sleep(10 * time.Minute)
-		second := begin("validate", nil)
+		second := submit("validate", nil)
 		time.Sleep(time.Minute)
 		require.NotEqual(t, validation, second)
 		require.Equal(t, lifecycle.StateOpen, status(rebuild).State, "the rebuild waits for the failing test")
 		require.Equal(t, lifecycle.StateOpen, status(second).State)
-		require.ErrorIs(t, ncn.Backup(ctx, n.Host(node), ncn.Worker), lifecycle.Conflict,
-			"a backup needs a node at rest")
+		require.ErrorIs(t, ncn.Backup(ctx, ncnSite.Host(node), ncn.Worker), lifecycle.Conflict,
+			"a backup conflicts with the rebuild")
 	})
 }
 
 func TestRebootJobsTogetherLeaveAWorker(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Workers: 3})
-		jobs := site.NewJobService(w.Site(), crus.Session{}, maintenance.Config{})
+		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 3})
+		jobs := site.NewJobService(cluster.Site(), crus.Session{}, maintenance.Config{})
 		ctx, stop := context.WithCancel(t.Context())
 		ended := make(chan error)
 		go func() { ended <- jobs.Serve(ctx) }()
 		defer func() { stop(); <-ended }()
+
 		var ids []string
-		for _, m := range w.Machines() {
+		for _, m := range cluster.Machines() {
 			id, err := jobs.Submit(ctx, ncn.Spec{Op: ncn.OpReboot, Hosts: []string{m.Name()}})
 			require.NoError(t, err)
 			ids = append(ids, id)
 		}
-		for range 180 {
+
+		for range 180 { // half an hour
 			time.Sleep(10 * time.Second)
-			require.True(t, slices.ContainsFunc(w.Machines(), (*fakes.Machine).IsUp), "all workers are down")
+			require.True(t, slices.ContainsFunc(cluster.Machines(), (*fakes.Machine).IsUp), "all workers are down")
 		}
+
 		for _, id := range ids {
-			job, err := jobs.Get(ctx, id)
+			status, err := jobs.Get(ctx, id)
 			require.NoError(t, err)
-			require.Equal(t, lifecycle.StateDone, job.State, job.Message)
+			require.Equal(t, lifecycle.StateDone, status.State, status.Message)
 		}
 	})
 }

@@ -1,7 +1,6 @@
 package site_test
 
 import (
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -12,7 +11,7 @@ import (
 	"github.com/ncnkit/lifecycle/examples/site"
 )
 
-const good = `cluster: lab
+const validFile = `cluster: lab
 gateway: https://api-gw.example
 credentials: credentials.json
 kubeconfig: kubeconfig
@@ -25,7 +24,8 @@ poll: 5s
 // An error names every field that is missing or malformed.
 func TestFieldErrors(t *testing.T) {
 	const cray = "gateway: https://api-gw.example\ncredentials: credentials.json\n"
-	for name, c := range map[string]struct{ replace, by, want string }{
+	// Each case replaces a part of the valid file. If want is empty, the result is valid, too.
+	tests := map[string]struct{ replace, by, want string }{
 		"good": {"", "", ""},
 		"two missing": {
 			"cluster: lab\ngateway: https://api-gw.example\ncredentials: credentials.json\n", "gateway: http://a\n",
@@ -107,20 +107,21 @@ func TestFieldErrors(t *testing.T) {
 		"bad recipient":       {"poll: 5s", "encrypt: {recipients: [age1]}", "is not a public key"},
 		"no HSM roles":        {"poll: 5s", "hsmNodes: {}", "at least one role"},
 		"bad HSM role":        {"poll: 5s", "hsmNodes: {Compute/: {}}", "hsmNodes.Compute/ is not"},
-		"unknown BMC speech":  {"poll: 5s", "bmcs: {protocols: [telnet]}", "bmcs.protocols"},
-	} {
+		"unknown protocol":    {"poll: 5s", "bmcs: {protocols: [telnet]}", "bmcs.protocols"},
+	}
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			file := filepath.Join(t.TempDir(), "site.yaml")
-			require.NoError(t, os.WriteFile(file, []byte(strings.Replace(good, c.replace, c.by, 1)), 0o600))
-			s, err := site.Load(file)
-			if c.want == "" {
+			text := strings.Replace(validFile, tt.replace, tt.by, 1)
+
+			s, err := loadText(t, filepath.Join(t.TempDir(), "site.yaml"), text)
+
+			if tt.want == "" {
 				require.NoError(t, err)
 				require.Equal(t, s.File.SSH.HostKeys, s.NCN.HostKeys)
-				require.NoError(t, s.Close())
 				return
 			}
 			require.ErrorIs(t, err, lifecycle.Invalid)
-			require.ErrorContains(t, err, c.want)
+			require.ErrorContains(t, err, tt.want)
 		})
 	}
 }
@@ -129,11 +130,11 @@ func TestPathsMayBeginAtTheHomeDirectory(t *testing.T) {
 	home, dir := t.TempDir(), t.TempDir()
 	t.Setenv("HOME", home)
 	file := filepath.Join(dir, "site.yaml")
-	text := strings.NewReplacer("key: id", "key: ~/.ssh/id", "backups: backups", "backups: ~backups").Replace(good)
-	require.NoError(t, os.WriteFile(file, []byte(text), 0o600))
-	s, err := site.Load(file)
+	text := strings.NewReplacer("key: id", "key: ~/.ssh/id", "backups: backups", "backups: ~backups").Replace(validFile)
+
+	s, err := loadText(t, file, text)
+
 	require.NoError(t, err)
-	require.NoError(t, s.Close())
 	require.Equal(t, filepath.Join(home, ".ssh/id"), s.File.SSH.Key)
 	require.Equal(t, filepath.Join(dir, "~backups"), s.File.Backups)
 

@@ -1,7 +1,6 @@
 package site_test
 
 import (
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -26,37 +25,32 @@ const (
 
 // loadKeysIn loads a site file that has the keys in addition to cluster and ssh.
 func loadKeysIn(t *testing.T, dir, keys string) (*site.Site, error) {
-	file := filepath.Join(dir, "test.yaml")
 	text := "cluster: web\nssh: {key: id_ed25519, knownHosts: known_hosts}\n" + keys
-	require.NoError(t, os.WriteFile(file, []byte(text), 0o600))
-	s, err := site.Load(file)
-	if err == nil {
-		t.Cleanup(func() { s.Close() })
-	}
-	return s, err
+	return loadText(t, filepath.Join(dir, "test.yaml"), text)
 }
 
 func TestSitesWithStandaloneHosts(t *testing.T) {
 	web1 := []lifecycle.Node{{Name: "web1", Role: lifecycle.Standalone}}
-	for name, tt := range map[string]struct {
+	tests := map[string]struct {
 		keys        string
 		nodes       []lifecycle.Node
 		hasLockFile bool
 	}{
-		"only hosts": {oneHost + inDir, web1, true},
-		"the role in every key": {oneHost + inDir + `
+		"only hosts": {keys: oneHost + inDir, nodes: web1, hasLockFile: true},
+		"the role in every key": {keys: oneHost + inDir + `
 actions: [{name: a, phase: returned, applies: always, roles: [standalone], run: a}]
 checks: [{name: c, roles: [worker, standalone], run: c}]
-archive: {paths: {standalone: [/etc/nginx]}}`, web1, true},
-		"an unreachable Kubernetes with an etcd journal": {oneHost + inEtcd + "kubeconfig: k", web1, false},
-		"only Slurm, with an etcd journal":               {withSlurm + inEtcd, nil, false},
-		"Slurm with a login node": {inDir + `
+archive: {paths: {standalone: [/etc/nginx]}}`, nodes: web1, hasLockFile: true},
+		"an unreachable Kubernetes with an etcd journal": {keys: oneHost + inEtcd + "kubeconfig: k", nodes: web1},
+		"only Slurm, with an etcd journal":               {keys: withSlurm + inEtcd},
+		"Slurm with a login node": {keys: inDir + `
 inventory: file
 credentials: c
 slurm: head
 compute: {power: true}
-nodes: {web1: {role: standalone}, head: {addr: 10.0.0.1}, c1: {bmc: 10.0.1.1}}`, web1, true},
-	} {
+nodes: {web1: {role: standalone}, head: {addr: 10.0.0.1}, c1: {bmc: 10.0.1.1}}`, nodes: web1, hasLockFile: true},
+	}
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			s, err := loadKeysIn(t, t.TempDir(), tt.keys)
 
@@ -71,7 +65,7 @@ nodes: {web1: {role: standalone}, head: {addr: 10.0.0.1}, c1: {bmc: 10.0.1.1}}`,
 
 func TestMistakesWithoutKubernetes(t *testing.T) {
 	const valid = oneHost + inDir
-	for _, tt := range []struct{ key, keys string }{
+	tests := []struct{ key, keys string }{
 		{"journalEtcd", oneHost + inEtcd},
 		{"journalEtcd", oneHost + inEtcd + withSlurm},
 		{"journal", oneHost},
@@ -93,7 +87,8 @@ func TestMistakesWithoutKubernetes(t *testing.T) {
 		{"archive.paths.worker", valid + "archive: {paths: {worker: [/etc/a]}}"},
 		{"checks[0].roles", valid + "checks: [{name: c, roles: [worker], run: c}]"},
 		{"actions[0]", valid + "actions: [{name: a, phase: join, applies: always, run: a}]"},
-	} {
+	}
+	for _, tt := range tests {
 		t.Run(tt.key, func(t *testing.T) {
 			_, err := loadKeysIn(t, t.TempDir(), tt.keys)
 

@@ -13,43 +13,51 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/examples/lab"
 	"github.com/ncnkit/lifecycle/examples/site"
 )
 
 // A template loads as it is, and with all of its optional keys.
 func TestTemplatesLoad(t *testing.T) {
 	t.Setenv("HOME", t.TempDir()) // the developer's kubeconfig may have several contexts
-	l := startSecuredLab(t)
+	l := startLab(t, lab.Config{Secured: true, Masters: 1})
 	optional := regexp.MustCompile(`(?m)^(?:( *)#([^ \n])|#(  ))`)
-	for kind, hosts := range map[string][]string{
+
+	tests := map[string][]string{
 		"csm": nil, "kubernetes": nil, "netboot": nil, "slurm": nil, "ssh": {"web1"},
-	} {
-		text, err := site.Template(kind, "007", hosts...)
-		require.NoError(t, err)
-		all := optional.ReplaceAll(text, []byte("$1$2$3"))
-		require.NotEqual(t, text, all)
-		for _, text := range [][]byte{text, all} {
-			if kind == "csm" { // this machine is missing the CA
-				text, err = l.RewriteSiteFile(text)
-				require.NoError(t, err)
+	}
+	for kind, hosts := range tests {
+		t.Run(kind, func(t *testing.T) {
+			text, err := site.Template(kind, "007", hosts...)
+			require.NoError(t, err)
+			all := optional.ReplaceAll(text, []byte("$1$2$3"))
+			require.NotEqual(t, text, all)
+
+			for _, text := range [][]byte{text, all} {
+				if kind == "csm" { // this machine is missing the CA
+					text, err = l.RewriteSiteFile(text)
+					require.NoError(t, err)
+				}
+
+				s, err := loadText(t, filepath.Join(t.TempDir(), "site.yaml"), string(text))
+
+				require.NoError(t, err, kind)
+				require.Equal(t, "007", s.File.Cluster)
 			}
-			path := filepath.Join(t.TempDir(), "site.yaml")
-			require.NoError(t, os.WriteFile(path, text, 0o600))
-			s, err := site.Load(path)
-			require.NoError(t, err, kind)
-			require.Equal(t, "007", s.File.Cluster)
-			require.NoError(t, s.Close())
-		}
+		})
 	}
 }
 
 func TestCreateNeverReplacesAFile(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "new", "site.yaml")
+
 	require.ErrorIs(t, site.WriteTemplateFile(path, "pbs", "a"), lifecycle.Invalid)
 	require.ErrorIs(t, site.WriteTemplateFile(path, "slurm", "a\nb: c"), lifecycle.Invalid)
 	require.NoFileExists(t, path)
+
 	require.NoError(t, site.WriteTemplateFile(path, "slurm", "first"))
 	require.ErrorIs(t, site.WriteTemplateFile(path, "slurm", "second"), lifecycle.Conflict)
+
 	text, err := os.ReadFile(path)
 	require.NoError(t, err)
 	var f site.File
@@ -69,6 +77,7 @@ func listKeys(key string, t reflect.Type) (keys []string) {
 	case !isSection(t):
 		return []string{key}
 	}
+
 	for i := range t.NumField() {
 		if t.Field(i).Anonymous {
 			keys = append(keys, listKeys(key, t.Field(i).Type)...)
@@ -94,6 +103,7 @@ func TestReferenceHasEveryKey(t *testing.T) {
 	for _, row := range regexp.MustCompile("(?m)^\\| `([^`]+)` \\|").FindAllStringSubmatch(reference, -1) {
 		documented = append(documented, row[1])
 	}
+
 	require.ElementsMatch(t, listKeys("", reflect.TypeFor[site.File]()), documented,
 		"A has the keys of site.File, and B the rows of docs/reference/site-file.md")
 }

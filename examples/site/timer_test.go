@@ -29,36 +29,48 @@ type reportedTimer struct {
 	spec ncn.Spec
 }
 
-func withReportedTimer(t *testing.T, workers int, test func(*testing.T, *reportedTimer)) {
+// withReportedTimer runs a test on a cluster with four workers.
+func withReportedTimer(t *testing.T, test func(*testing.T, *reportedTimer)) {
+	withReportedTimerOn(t, fakes.Layout{Masters: 1, Workers: 4}, test)
+}
+
+func withReportedTimerOn(t *testing.T, layout fakes.Layout, test func(*testing.T, *reportedTimer)) {
 	t.Chdir(t.TempDir())
 	t.Setenv("HOME", t.TempDir())
 	t.Setenv("XDG_CACHE_HOME", "")
+
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: workers})
-		require.NoError(t, w.Machine(worker).PutFile("/run/reboot-required", fakes.File{Mode: 0o644}))
-		notify := &site.Notify{Run: `test ! -e broken; echo "$EVENT $STATE $MESSAGE" >>told`}
-		test(t, &reportedTimer{w, t, &site.Site{
+		cluster := fakes.NewCluster(t, layout)
+		require.NoError(t, cluster.Machine(worker).PutFile("/run/reboot-required", fakes.File{Mode: 0o644}))
+
+		// The script fails while the file "broken" exists.
+		notify := &site.Notify{Run: `test ! -e broken; echo "$EVENT $STATE $MESSAGE" >>notifications`}
+		s := &site.Site{
 			File: site.File{Cluster: "lab", Notify: notify, MetricsDir: "."},
 			NCN: &ncn.Site{
-				Inventory: kube.Inventory{API: w.Kube()}, Exec: w.Exec(), Kube: w.Kube(), Journal: w.Journal(),
+				Inventory: kube.Inventory{API: cluster.Kube()}, Exec: cluster.Exec(), Kube: cluster.Kube(),
+				Journal: cluster.Journal(),
 			},
 			OnNotifyError: func(err error) { t.Log(err) },
-		}, ncn.Spec{
+		}
+		spec := ncn.Spec{
 			Op: ncn.OpReboot, Hosts: []string{worker, "ncn-w002"},
 			Policy: rollout.Policy{MaxUnavailable: rollout.IntOrPercent{Count: 2}},
-		}})
+		}
+		test(t, &reportedTimer{Cluster: cluster, t: t, site: s, spec: spec})
 	})
 }
 
-// call returns the notice of one call, and lets a day pass.
-func (r *reportedTimer) call() string {
+// runNight runs the timer once, waits until the next day, and returns the notifications sent.
+func (r *reportedTimer) runNight() string {
 	tomorrow := time.After(24 * time.Hour)
 	result, err := r.site.Timer("nightly", r.spec).Run(r.t.Context())
 	r.site.ReportTimer(r.t.Context(), site.TimerCall{Name: "nightly", Result: result, Err: err})
-	told, _ := os.ReadFile("told")
-	require.NoError(r.t, os.RemoveAll("told"))
+
+	sent, _ := os.ReadFile("notifications")
+	require.NoError(r.t, os.RemoveAll("notifications"))
 	<-tomorrow
-	return string(told)
+	return string(sent)
 }
 
 // requestReboots makes all selected nodes need a reboot.
@@ -75,104 +87,113 @@ func (r *reportedTimer) readMetrics() string {
 }
 
 func TestTimerSendsOnlyNewsAndAWeeklyReminder(t *testing.T) {
-	withReportedTimer(t, 4, func(t *testing.T, r *reportedTimer) {
-		r.Kubernetes().Cordon(worker, "ops")
-		require.Contains(t, r.call(), "needs-attention deferred ncn-w001")
+	withReportedTimer(t, func(t *testing.T, timer *reportedTimer) {
+		timer.Kubernetes().Cordon(worker, "ops")
+		require.Contains(t, timer.runNight(), "needs-attention deferred ncn-w001")
 		for range 6 {
-			require.Empty(t, r.call())
+			require.Empty(t, timer.runNight())
 		}
-		require.Contains(t, r.call(), "ncn-w001 (for 7d)")
+		require.Contains(t, timer.runNight(), "ncn-w001 (for 7d)")
 		require.Regexp(t, `wait_start_time_seconds{cluster="lab",timer="nightly",node="ncn-w001"} 9466848\d\d\n`,
-			r.readMetrics())
+			timer.readMetrics())
 
-		r.Kubernetes().Uncordon(worker)
-		r.Kubernetes().Cordon("ncn-w003", "ops")
-		r.Kubernetes().Cordon("ncn-w004", "ops")
-		require.Contains(t, r.call(), "ncn-w003", "a new cause")
-		r.Kubernetes().Uncordon("ncn-w003")
-		r.Kubernetes().Uncordon("ncn-w004")
-		pod := r.Kubernetes().AddPod(kube.Pod{Meta: kube.Meta{Name: "debug"}, Node: worker})
-		require.Contains(t, r.call(), "debug")
-		require.Empty(t, r.call())
+		timer.Kubernetes().Uncordon(worker)
+		timer.Kubernetes().Cordon("ncn-w003", "ops")
+		timer.Kubernetes().Cordon("ncn-w004", "ops")
+		require.Contains(t, timer.runNight(), "ncn-w003", "a new cause")
 
-		r.Machine("ncn-w002").PowerOff()
+		timer.Kubernetes().Uncordon("ncn-w003")
+		timer.Kubernetes().Uncordon("ncn-w004")
+		pod := timer.Kubernetes().AddPod(kube.Pod{Meta: kube.Meta{Name: "debug"}, Node: worker})
+		require.Contains(t, timer.runNight(), "debug")
+		require.Empty(t, timer.runNight())
+
+		timer.Machine("ncn-w002").PowerOff()
 		time.Sleep(time.Hour)
-		require.Contains(t, r.call(), "ncn-w002")
-		require.Empty(t, r.call())
+		require.Contains(t, timer.runNight(), "ncn-w002")
+		require.Empty(t, timer.runNight())
 
-		r.spec.Hosts = []string{worker}
-		r.Kubernetes().RemoveNode("ncn-w002")
-		r.Kubernetes().RemovePod(pod.Ref())
-		require.Contains(t, r.call(), "ended done")
-		require.NotContains(t, r.readMetrics(), "node=")
+		timer.spec.Hosts = []string{worker}
+		timer.Kubernetes().RemoveNode("ncn-w002")
+		timer.Kubernetes().RemovePod(pod.Ref())
+		require.Contains(t, timer.runNight(), "ended done")
+		require.NotContains(t, timer.readMetrics(), "node=")
 		for range 8 {
-			require.Empty(t, r.call())
+			require.Empty(t, timer.runNight())
 		}
 	})
 }
 
+// A timer that is blocked by a failed node reports that only once.
 func TestRestIsReportedOnce(t *testing.T) {
-	withReportedTimer(t, 4, func(t *testing.T, r *reportedTimer) {
-		time.AfterFunc(time.Minute, r.Machine(worker).PowerOff)
-		require.Contains(t, r.call(), "needs-attention")
-		require.Contains(t, r.call(), "is blocked")
-		require.Empty(t, r.call())
-		r.spec.Policy.NotBefore = time.Now().Add(time.Hour)
-		require.Empty(t, r.call(), "a closed window is no recovery")
-		require.Regexp(t, `blocked{.*} 1\n`, r.readMetrics())
+	withReportedTimer(t, func(t *testing.T, timer *reportedTimer) {
+		time.AfterFunc(time.Minute, timer.Machine(worker).PowerOff)
+
+		require.Contains(t, timer.runNight(), "needs-attention")
+		require.Contains(t, timer.runNight(), "is blocked")
+		require.Empty(t, timer.runNight())
+
+		timer.spec.Policy.NotBefore = time.Now().Add(time.Hour)
+		require.Empty(t, timer.runNight(), "a closed window is no recovery")
+		require.Regexp(t, `blocked{.*} 1\n`, timer.readMetrics())
 	})
 }
 
 func TestRefusalAndItsEndAreReportedOnce(t *testing.T) {
-	withReportedTimer(t, 4, func(t *testing.T, r *reportedTimer) {
-		r.spec.Hosts = []string{"ncn-w002"}
-		r.OnCall(func(fakes.Call) error { return lifecycle.Denied.Errorf("at %v", time.Now()) }, nil)
-		require.Contains(t, r.call(), "needs-attention refused")
-		require.Empty(t, r.call())
-		require.Regexp(t, `failed{.*} 1\n`, r.readMetrics())
-		r.OnCall(nil, nil)
-		require.Contains(t, r.call(), "ended done")
-		require.Empty(t, r.call())
+	withReportedTimer(t, func(t *testing.T, timer *reportedTimer) {
+		timer.spec.Hosts = []string{"ncn-w002"}
+		timer.OnCall(func(fakes.Call) error { return lifecycle.Denied.Errorf("at %v", time.Now()) }, nil)
+
+		require.Contains(t, timer.runNight(), "needs-attention refused")
+		require.Empty(t, timer.runNight())
+		require.Regexp(t, `failed{.*} 1\n`, timer.readMetrics())
+
+		timer.OnCall(nil, nil)
+		require.Contains(t, timer.runNight(), "ended done")
+		require.Empty(t, timer.runNight())
 	})
 }
 
 func TestFailedNoticeIsSentAgain(t *testing.T) {
-	withReportedTimer(t, 4, func(t *testing.T, r *reportedTimer) {
-		r.site.File.Journal = "journal"
-		r.Kubernetes().Cordon(worker, "ops")
+	withReportedTimer(t, func(t *testing.T, timer *reportedTimer) {
+		timer.site.File.Journal = "journal"
+		timer.Kubernetes().Cordon(worker, "ops")
+
 		for _, want := range []string{"ncn-w001 was deferred", "Rebooted ncn-w001"} {
 			require.NoError(t, os.WriteFile("broken", nil, 0o600))
-			require.Empty(t, r.call())
+			require.Empty(t, timer.runNight())
+
 			require.NoError(t, os.Remove("broken"))
-			require.Contains(t, r.call(), want)
-			require.Empty(t, r.call())
-			r.Kubernetes().Uncordon(worker)
+			require.Contains(t, timer.runNight(), want)
+			require.Empty(t, timer.runNight())
+			timer.Kubernetes().Uncordon(worker)
 		}
 	})
 }
 
 func TestNoticeThatCannotBeRememberedIsRepeated(t *testing.T) {
-	withReportedTimer(t, 4, func(t *testing.T, r *reportedTimer) {
-		r.site.File.Journal = filepath.Join(os.DevNull, "journal")
-		r.Kubernetes().Cordon(worker, "ops")
-		require.NotEmpty(t, r.call())
-		require.NotEmpty(t, r.call())
+	withReportedTimer(t, func(t *testing.T, timer *reportedTimer) {
+		timer.site.File.Journal = filepath.Join(os.DevNull, "journal")
+		timer.Kubernetes().Cordon(worker, "ops")
+
+		require.NotEmpty(t, timer.runNight())
+		require.NotEmpty(t, timer.runNight())
 	})
 }
 
 func TestFailedNightWithThirtyWorkersTakesThreeShortLines(t *testing.T) {
-	withReportedTimer(t, 30, func(t *testing.T, r *reportedTimer) {
-		r.spec.Hosts, _ = lifecycle.ExpandHosts("ncn-w[001-030]")
-		r.requestReboots()
+	withReportedTimerOn(t, fakes.Layout{Masters: 1, Workers: 30}, func(t *testing.T, timer *reportedTimer) {
+		timer.spec.Hosts, _ = lifecycle.ExpandHosts("ncn-w[001-030]")
+		timer.requestReboots()
 		failOnSecondNode := func(_ context.Context, task ncn.Task) error {
 			if task.Node.Name == "ncn-w002" {
 				return errors.New(strings.Repeat("a line of output\n", 20) + "MARKER")
 			}
 			return nil
 		}
-		r.site.NCN.Checks = []ncn.Check{{Name: "driver", Before: ncn.Return, Run: failOnSecondNode}}
+		timer.site.NCN.Checks = []ncn.Check{{Name: "driver", Before: ncn.Return, Run: failOnSecondNode}}
 
-		message := strings.TrimPrefix(r.call(), "needs-attention failed ")
+		message := strings.TrimPrefix(timer.runNight(), "needs-attention failed ")
 
 		t.Log(message)
 		lines := slices.Collect(strings.Lines(message))
@@ -185,13 +206,13 @@ func TestFailedNightWithThirtyWorkersTakesThreeShortLines(t *testing.T) {
 }
 
 func TestNodeThatWasRebootedByHandIsNotReportedAsRebooted(t *testing.T) {
-	withReportedTimer(t, 4, func(t *testing.T, r *reportedTimer) {
-		r.Kubernetes().Cordon(worker, "ops")
-		r.call()
-		r.Kubernetes().Uncordon(worker)
-		require.NoError(t, ncn.Reboot(t.Context(), r.site.NCN.Host(worker)))
+	withReportedTimer(t, func(t *testing.T, timer *reportedTimer) {
+		timer.Kubernetes().Cordon(worker, "ops")
+		timer.runNight()
+		timer.Kubernetes().Uncordon(worker)
+		require.NoError(t, ncn.Reboot(t.Context(), timer.site.NCN.Host(worker)))
 
-		message := r.call()
+		message := timer.runNight()
 
 		require.Contains(t, message, "ended done")
 		require.NotContains(t, message, worker)
@@ -199,34 +220,35 @@ func TestNodeThatWasRebootedByHandIsNotReportedAsRebooted(t *testing.T) {
 }
 
 func TestDeferredNightIsNotReportedAsFailed(t *testing.T) {
-	for name, block := range map[string]func(*reportedTimer){
-		"cordon": func(r *reportedTimer) { r.Kubernetes().Cordon(worker, "ops") },
-		"unmanaged pod": func(r *reportedTimer) {
-			r.Kubernetes().AddPod(kube.Pod{Meta: kube.Meta{Name: "debug"}, Node: worker})
+	tests := map[string]func(*reportedTimer){
+		"cordon": func(timer *reportedTimer) { timer.Kubernetes().Cordon(worker, "ops") },
+		"unmanaged pod": func(timer *reportedTimer) {
+			timer.Kubernetes().AddPod(kube.Pod{Meta: kube.Meta{Name: "debug"}, Node: worker})
 		},
-		"disruption budget": func(r *reportedTimer) {
-			r.Kubernetes().AddBudget(kube.PodDisruptionBudget{
+		"disruption budget": func(timer *reportedTimer) {
+			timer.Kubernetes().AddBudget(kube.PodDisruptionBudget{
 				Meta: kube.Meta{Namespace: "services", Name: "all"}, MinAvailable: "100%", Selector: &kube.Selector{},
 			})
 		},
-		"window": func(r *reportedTimer) { r.spec.Policy.NotAfter = time.Now().Add(time.Minute) },
-		"limit": func(r *reportedTimer) {
-			r.Kubernetes().Cordon("ncn-w003", "ops")
-			r.Kubernetes().Cordon("ncn-w004", "ops")
+		"window": func(timer *reportedTimer) { timer.spec.Policy.NotAfter = time.Now().Add(time.Minute) },
+		"limit": func(timer *reportedTimer) {
+			timer.Kubernetes().Cordon("ncn-w003", "ops")
+			timer.Kubernetes().Cordon("ncn-w004", "ops")
 		},
-		"site check": func(r *reportedTimer) {
-			r.spec.Hosts = []string{worker} // three such deferrals in a row would halt the job
+		"site check": func(timer *reportedTimer) {
+			timer.spec.Hosts = []string{worker} // three such deferrals in a row would halt the job
 			isBusy := func(context.Context, ncn.Task) error { return errors.New("busy") }
-			r.site.NCN.Checks = []ncn.Check{{Name: "idle", Before: ncn.Disruption, Run: isBusy}}
+			timer.site.NCN.Checks = []ncn.Check{{Name: "idle", Before: ncn.Disruption, Run: isBusy}}
 		},
-	} {
+	}
+	for name, block := range tests {
 		t.Run(name, func(t *testing.T) {
-			withReportedTimer(t, 4, func(t *testing.T, r *reportedTimer) {
-				r.spec.Hosts, _ = lifecycle.ExpandHosts("ncn-w[001-004]")
-				r.requestReboots()
-				block(r)
+			withReportedTimer(t, func(t *testing.T, timer *reportedTimer) {
+				timer.spec.Hosts, _ = lifecycle.ExpandHosts("ncn-w[001-004]")
+				timer.requestReboots()
+				block(timer)
 
-				message := r.call()
+				message := timer.runNight()
 
 				require.Contains(t, message, "needs-attention deferred")
 				require.NotContains(t, message, "failed")
@@ -236,31 +258,32 @@ func TestDeferredNightIsNotReportedAsFailed(t *testing.T) {
 }
 
 func TestNightThatWaitsForAnInterruptedSoakIsReportedAsDeferred(t *testing.T) {
-	withReportedTimer(t, 4, func(t *testing.T, r *reportedTimer) {
-		r.requestReboots()
-		r.spec.Policy.Canary, r.spec.Policy.Waves.Soak = 1, lifecycle.Duration(2*time.Hour)
+	withReportedTimer(t, func(t *testing.T, timer *reportedTimer) {
+		timer.requestReboots()
+		timer.spec.Policy.Canary = 1
+		timer.spec.Policy.Waves.Soak = lifecycle.Duration(2 * time.Hour)
 		untilMidSoak, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
-		_, err := r.site.Timer("nightly", r.spec).Run(untilMidSoak)
+		_, err := timer.site.Timer("nightly", timer.spec).Run(untilMidSoak)
 		require.Error(t, err)
 
-		message := r.call()
+		message := timer.runNight()
 
 		require.Contains(t, message, "needs-attention deferred ncn-w001 is soaking")
 	})
 }
 
 func TestShortenedNotificationNamesTheBudgetThatBlocksTheDrain(t *testing.T) {
-	withReportedTimer(t, 4, func(t *testing.T, r *reportedTimer) {
-		r.spec.Hosts, _ = lifecycle.ExpandHosts("ncn-w[001-004]")
-		r.requestReboots()
-		r.Kubernetes().RemoveBudget("services", "cray-bss")
-		r.Kubernetes().AddBudget(kube.PodDisruptionBudget{
+	withReportedTimer(t, func(t *testing.T, timer *reportedTimer) {
+		timer.spec.Hosts, _ = lifecycle.ExpandHosts("ncn-w[001-004]")
+		timer.requestReboots()
+		timer.Kubernetes().RemoveBudget("services", "cray-bss")
+		timer.Kubernetes().AddBudget(kube.PodDisruptionBudget{
 			Meta: kube.Meta{Namespace: "services", Name: "never"}, MaxUnavailable: "0",
 			Selector: &kube.Selector{MatchLabels: map[string]string{"app.kubernetes.io/name": "cray-bss"}},
 		})
 
-		message := r.call()
+		message := timer.runNight()
 
 		require.Contains(t, message, "PodDisruptionBudget services/never")
 	})
