@@ -22,8 +22,7 @@ import (
 func Render(s job.Status, movesJournal bool, format func(args ...string) string) (t Text) {
 	failed := slices.DeleteFunc(slices.Clone(s.Hosts), func(h job.HostStatus) bool { return !h.State.IsFailure() })
 	for _, a := range s.Advice {
-		var args []string
-		remark, id := a.Reason, cmp.Or(a.Job, s.ID)
+		var command Command
 		switch a.Remedy {
 		case job.RemedyCheck, job.RemedyOtherProgram:
 			if len(failed) == 1 && a.Host == "" { // the only error names the step
@@ -32,53 +31,74 @@ func Render(s job.Status, movesJournal bool, format func(args ...string) string)
 			t.Hints = append(t.Hints, Hint(a))
 		case job.RemedySetOption:
 			t.Hints = append(t.Hints, OptionHint(a.Options))
-		case job.RemedyDetail:
-			args = []string{"show", cmp.Or(a.Job, a.Host, id)}
-		case job.RemedyReadRun:
-			args = []string{"logs", a.Run}
-		case job.RemedyContinue:
-			args = []string{"continue", id}
-		case job.RemedySkip:
-			args, remark = []string{"skip", id, a.Host, "--reason", a.Reason}, ""
-		case job.RemedyCancel:
-			args = []string{"cancel", id}
-		case job.RemedyHandOver:
-			args = []string{"move", cmp.Or(a.Host, "NODE")}
-			if !movesJournal {
-				args, remark = []string{"continue", id}, "on another node"
+		default:
+			args, remark := remedyArguments(s, a, movesJournal)
+			lacksJob := len(args) > 1 && args[1] == "" // as in a dry run, or in the advice on a node
+			if args != nil && !lacksJob {
+				command = Command{Line: format(args...), Remark: remark}
+				// Only the reasons of these remedies can precede ", run", as "to cancel the job" can.
+				isRetry := a.Remedy == job.RemedyContinue && a.Conditional
+				command.HasClause = isRetry || a.Remedy == job.RemedyCancel
 			}
-		case job.RemedyUpdate:
-			old, oldErr := job.SpecOf[ncn.Spec](s)
-			spec, err := job.SpecOf[ncn.Spec](job.Status{Kind: a.Kind, Spec: a.Spec})
-			if oldErr == nil && err == nil {
-				args = append([]string{"continue", id}, listAddedFlags(old.WithConsent(nil), spec)...)
-			}
-		case job.RemedySubmit:
-			if spec, err := job.SpecOf[ncn.Spec](job.Status{Kind: a.Kind, Spec: a.Spec}); err == nil {
-				args = Arguments(spec)
-				omissions := describeOmissions(spec)
-				remark = join("; ", remark, omissions)
-				// A job that replaces this one must not run outside its windows, or evict pods that
-				// it protects. The placeholder makes the command fail until it is completed.
-				if replacesJob := a.Host == "" && s.ID != ""; replacesJob && args != nil && omissions != "" {
-					args = append(args, "FLAGS")
-					remark += " in place of FLAGS"
-				}
-			}
-		}
-		var command Command
-		lacksJob := len(args) > 1 && args[1] == "" // as in a dry run, or in the advice on a node
-		if args != nil && !lacksJob {
-			command = Command{Line: format(args...), Remark: remark}
-			// Only the reasons of these remedies can precede ", run", as "to cancel the job" can.
-			isRetry := a.Remedy == job.RemedyContinue && a.Conditional
-			command.HasClause = isRetry || a.Remedy == job.RemedyCancel
 		}
 		t.add(a, command)
 	}
+
 	t.Hints = slices.Compact(t.Hints)
 	t.Alternatives = slices.DeleteFunc(t.Alternatives, func(commands []Command) bool { return len(commands) == 0 })
 	return t
+}
+
+// remedyArguments returns the ncnctl arguments that apply a remedy, or nil if there are none.
+func remedyArguments(s job.Status, a job.Advice, movesJournal bool) (args []string, remark string) {
+	id := cmp.Or(a.Job, s.ID)
+	switch a.Remedy {
+	case job.RemedyDetail:
+		args = []string{"show", cmp.Or(a.Job, a.Host, id)}
+	case job.RemedyReadRun:
+		args = []string{"logs", a.Run}
+	case job.RemedyContinue:
+		args = []string{"continue", id}
+	case job.RemedySkip:
+		return []string{"skip", id, a.Host, "--reason", a.Reason}, ""
+	case job.RemedyCancel:
+		args = []string{"cancel", id}
+	case job.RemedyHandOver:
+		if !movesJournal {
+			return []string{"continue", id}, "on another node"
+		}
+		args = []string{"move", cmp.Or(a.Host, "NODE")}
+	case job.RemedyUpdate:
+		old, oldErr := job.SpecOf[ncn.Spec](s)
+		spec, err := job.SpecOf[ncn.Spec](job.Status{Kind: a.Kind, Spec: a.Spec})
+		if oldErr == nil && err == nil {
+			args = append([]string{"continue", id}, listAddedFlags(old.WithConsent(nil), spec)...)
+		}
+	case job.RemedySubmit:
+		return submitArguments(s, a)
+	}
+	return args, a.Reason
+}
+
+// submitArguments returns the ncnctl arguments that start the advised job.
+func submitArguments(s job.Status, a job.Advice) (args []string, remark string) {
+	spec, err := job.SpecOf[ncn.Spec](job.Status{Kind: a.Kind, Spec: a.Spec})
+	if err != nil {
+		return nil, ""
+	}
+
+	args = Arguments(spec)
+	omissions := describeOmissions(spec)
+	remark = join("; ", a.Reason, omissions)
+
+	// A job that replaces this one must not run outside its windows, or evict pods that it
+	// protects. The placeholder makes the command fail until it is completed.
+	replacesJob := a.Host == "" && s.ID != ""
+	if replacesJob && args != nil && omissions != "" {
+		args = append(args, "FLAGS")
+		remark += " in place of FLAGS"
+	}
+	return args, remark
 }
 
 // RenderRefusal is like Render, for a request that was refused before it became a job. repeat
@@ -129,6 +149,7 @@ func Arguments(spec ncn.Spec) []string {
 			args = append(args, flag, value)
 		}
 	}
+
 	add("--image", formatImage(spec.Image))
 	add("--worker-image", formatImage(spec.WorkerImage))
 	add("--storage-image", formatImage(spec.StorageImage))
@@ -136,6 +157,7 @@ func Arguments(spec ncn.Spec) []string {
 	add("--storage-configuration", spec.StorageConfiguration)
 	add("--force", spec.Force)
 	add("--if", spec.If)
+
 	for _, use := range spec.Actions {
 		add("--action", use.Name)
 	}
@@ -151,6 +173,7 @@ func Arguments(spec ncn.Spec) []string {
 			add("--set", key+"="+formatValue(params[key]))
 		}
 	}
+
 	policy, _ := policyFlags(spec.Policy)
 	return slices.Concat(args, policy, ConsentFlags(spec))
 }

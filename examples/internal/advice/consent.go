@@ -41,6 +41,7 @@ func listAddedFlags(old, spec ncn.Spec) (args []string) {
 			}
 		}
 	}
+
 	for _, host := range slices.Sorted(maps.Keys(spec.Consent)) {
 		was, now := old.Consent[host], spec.Consent[host]
 		if now.Unreachable && !was.Unreachable {
@@ -57,6 +58,7 @@ func listAddedFlags(old, spec ncn.Spec) (args []string) {
 		addReasons("--accept", host+":", was.Accept, now.Accept)
 		addReasons("--waive", host+":", was.Waive, now.Waive)
 	}
+
 	addReasons("--waive", "", old.Waive, spec.Waive)
 	return args
 }
