@@ -12,11 +12,17 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
+func render(status job.Status) advice.Text {
+	const movesJournal = false
+	return advice.Render(status, movesJournal, func(args ...string) string { return advice.ShellJoin(args) })
+}
+
 // The reason may name a file of a compromised node.
 func TestCommentAddsNoCommand(t *testing.T) {
 	const fileNames = "/a\nid $(id) `id` ;id /(e:id:)"
 	status := job.Status{ID: "j", Advice: []job.Advice{{Remedy: job.RemedyContinue, Reason: fileNames}}}
-	next := advice.Render(status, false, func(args ...string) string { return advice.ShellJoin(args) }).Next
+
+	next := render(status).Next
 
 	require.Len(t, next, 1)
 	require.True(t, strings.HasPrefix(next[0].String(), "continue j "))
@@ -25,23 +31,29 @@ func TestCommentAddsNoCommand(t *testing.T) {
 
 func TestNoCommandHasAnEmptyJobID(t *testing.T) {
 	update := job.SubmitAdvice(ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{"n1"}}, "n1", "")
-	for _, remedy := range []job.Remedy{
+	remedies := []job.Remedy{
 		job.RemedyContinue, job.RemedySkip, job.RemedyCancel, job.RemedyUpdate, job.RemedyHandOver, job.RemedyDetail,
 		job.RemedyReadRun,
-	} {
-		for _, isAlternative := range []bool{false, true} {
-			a := job.Advice{Remedy: remedy, Kind: update.Kind, Spec: update.Spec, Alternative: isAlternative}
-			status := job.Status{Kind: a.Kind, Spec: a.Spec, Advice: []job.Advice{a}}
-			text := advice.Render(status, false, func(args ...string) string { return advice.ShellJoin(args) })
-			require.Empty(t, slices.Concat(text.Details, text.Next), remedy)
-			require.Empty(t, text.Alternatives, remedy)
-		}
+	}
+	for _, remedy := range remedies {
+		t.Run(string(remedy), func(t *testing.T) {
+			for _, isAlternative := range []bool{false, true} {
+				a := job.Advice{Remedy: remedy, Kind: update.Kind, Spec: update.Spec, Alternative: isAlternative}
+				status := job.Status{Kind: a.Kind, Spec: a.Spec, Advice: []job.Advice{a}}
+
+				text := render(status)
+
+				require.Empty(t, slices.Concat(text.Details, text.Next), remedy)
+				require.Empty(t, text.Alternatives, remedy)
+			}
+		})
 	}
 }
 
 // A loss ID may name a file of a compromised node.
 func TestOptionHintQuotesTheLossID(t *testing.T) {
 	hint := advice.OptionHint([]string{"Site.Backups", "Consent.Accept[writes:/a=$(id)]"})
+
 	require.Contains(t, hint, `--accept 'NODE:writes:/a\=$(id)=REASON'`)
 	require.Contains(t, hint, "backups in the site file")
 }
