@@ -48,45 +48,54 @@ var flow = []route{
 	{ncn.OpValidate, "POST", "/ncn/%s/validate"},
 }
 
-// call is one caller, who gives up at the first error.
-func (w *world) call(name string, d dice) {
-	at := d.IntN(max(len(w.journals), 1))
-	p := w.start(name, at)
+// call runs one caller, which sends random requests and gives up at the first error.
+func (sim *simulation) call(name string, d dice) {
+	journalIndex := d.IntN(max(len(sim.journals), 1))
+	p := sim.start(name, journalIndex)
 	defer p.exit()
 	p.drawFaults(d)
-	way := pick(d, "operation", "job", "REST")
-	send := map[string]func(ncn.Spec) error{"operation": p.callOperation, "job": p.runJob, "REST": p.sendRequest}[way]
-	specs := w.drawRequests(d, !w.isKubeadm || at == 0 && len(w.journals) > 0) // netboot serves one journal
-	if way != "operation" && len(specs) == 1 && specs[0].Op != ncn.OpDrain && d.oneIn(2) {
-		w.widen(d, name, &specs[0])
+
+	entryPoint := pick(d, "operation", "job", "REST")
+	send := map[string]func(ncn.Spec) error{
+		"operation": p.callOperation, "job": p.runJob, "REST": p.sendRequest,
+	}[entryPoint]
+	hasFirstJournal := journalIndex == 0 && len(sim.journals) > 0 // netboot serves only that one
+	mayRebuild := !sim.isKubeadm || hasFirstJournal
+	specs := sim.drawRequests(d, mayRebuild)
+	if entryPoint != "operation" && len(specs) == 1 && specs[0].Op != ncn.OpDrain && d.oneIn(2) {
+		sim.widen(d, name, &specs[0])
 	}
+
 	for _, spec := range specs {
-		err := p.tell(way+" "+describe(spec), func() error { return send(spec) })
+		err := p.runLogged(entryPoint+" "+describe(spec), func() error { return send(spec) })
 		if errors.Is(p.ctx.Err(), context.DeadlineExceeded) {
-			w.count("faults: deadlines")
+			sim.count("faults: deadlines")
 		}
 		if err != nil {
-			w.count("requests that failed or were refused")
+			sim.count("requests that failed or were refused")
 			return
 		}
+
 		if spec.Op == ncn.OpPowerCycle { // which does not wait for the boot
 			time.Sleep(2 * time.Minute)
 		}
-		w.count("done by " + way)
-		w.count("done for the role " + string(spec.Role))
-		w.count("done: " + string(spec.Op))
+		sim.count("done by " + entryPoint)
+		sim.count("done for the role " + string(spec.Role))
+		sim.count("done: " + string(spec.Op))
 	}
 }
 
-func (w *world) drawRequests(d dice, mayRebuild bool) (specs []ncn.Spec) {
-	node := pick(d, pick(d, w.nodes...), pick(d, w.nodes...), w.favorite)
+// drawRequests returns a random sequence of requests for one node.
+func (sim *simulation) drawRequests(d dice, mayRebuild bool) (specs []ncn.Spec) {
+	node := pick(d, pick(d, sim.nodes...), pick(d, sim.nodes...), sim.favorite)
 	add := func(ops ...ncn.Op) {
 		for _, op := range ops {
 			specs = append(specs, ncn.Spec{Op: op, Hosts: []string{node.Name}, Role: node.Role})
 		}
 	}
+
 	switch n := d.IntN(12); {
-	case n < 2 && !w.isKubeadm:
+	case n < 2 && !sim.isKubeadm:
 		for _, r := range flow {
 			if node.Role != lifecycle.Storage || strings.HasPrefix(r.path, "/ncn") {
 				add(r.op)
@@ -105,7 +114,11 @@ func (w *world) drawRequests(d dice, mayRebuild bool) (specs []ncn.Spec) {
 	default:
 		add(pick(d, ncn.OpReboot, ncn.OpReboot, ncn.OpMaintain))
 	}
-	if spec := &specs[0]; len(specs) == 1 && (spec.Op == ncn.OpMaintain || d.oneIn(2)) {
+
+	if len(specs) > 1 {
+		return specs
+	}
+	if spec := &specs[0]; spec.Op == ncn.OpMaintain || d.oneIn(2) {
 		actions := []ncn.Use{{Name: "flash"}, {Name: "tune"}}
 		spec.Actions = pick(d, actions, actions[:1], actions[1:])
 		spec.Checks = pick(d, nil, []ncn.Use{{Name: "burn-in"}})
@@ -114,17 +127,18 @@ func (w *world) drawRequests(d dice, mayRebuild bool) (specs []ncn.Spec) {
 }
 
 // widen adds a node of the same role, and sometimes a policy.
-func (w *world) widen(d dice, caller string, spec *ncn.Spec) {
-	peers := slices.DeleteFunc(slices.Clone(w.nodes), func(n lifecycle.Node) bool {
+func (sim *simulation) widen(d dice, caller string, spec *ncn.Spec) {
+	peers := slices.DeleteFunc(slices.Clone(sim.nodes), func(n lifecycle.Node) bool {
 		return n.Role != spec.Role || n.Name == spec.Hosts[0]
 	})
 	spec.Hosts = append(spec.Hosts, pick(d, peers...).Name)
 	if spec.Role == lifecycle.Worker && d.oneIn(2) {
 		spec.Policy.MaxConcurrent = 2
 	}
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.limits[caller] = spec.Policy.MaxConcurrent
+
+	sim.mu.Lock()
+	defer sim.mu.Unlock()
+	sim.limits[caller] = spec.Policy.MaxConcurrent
 }
 
 func describe(spec ncn.Spec) string {
@@ -132,11 +146,11 @@ func describe(spec ncn.Spec) string {
 	return strings.ReplaceAll(string(text), `"`, "")
 }
 
-// tell adds a command and its result to the story.
-func (p *process) tell(what string, do func() error) error {
-	p.w.logf("%s: %s", p.name, what)
+// runLogged runs a command, and adds it and its result to the log.
+func (p *process) runLogged(what string, do func() error) error {
+	p.sim.logf("%s: %s", p.name, what)
 	err := do()
-	p.w.logf("%s gets %v", p.name, err)
+	p.sim.logf("%s gets %v", p.name, err)
 	return err
 }
 
@@ -149,8 +163,8 @@ func (p *process) runJob(spec ncn.Spec) error {
 	return p.jobs.Run(p.ctx, spec, job.WithID(p.site.NewID()))
 }
 
-// sendRequest runs a server for one request. That server also runs the jobs that others have left
-// in its journal, and is shut down in their midst.
+// sendRequest runs a server for one request. That server also picks up the jobs that others have
+// left in its journal, and may be shut down while they are running.
 func (p *process) sendRequest(spec ncn.Spec) error {
 	authorize := func(*http.Request) (api.Caller, error) {
 		return api.Caller{Name: p.name, Scopes: []string{api.Admin}}, nil
@@ -169,6 +183,7 @@ func (p *process) sendRequest(spec ncn.Spec) error {
 			request = httptest.NewRequestWithContext(ctx, r.method, fmt.Sprintf(r.path, spec.Hosts[0]), nil)
 		}
 	}
+
 	reply := httptest.NewRecorder()
 	server.Handler().ServeHTTP(reply, request)
 	switch reply.Code {

@@ -16,8 +16,8 @@ import (
 
 var (
 	seedCount = flag.Int("crowds", 0, "the number of seeds; the default depends on the test level")
-	onlySeed  = flag.Int("crowd", 0, "the only seed, whose story is printed")
-	showSteps = flag.Bool("crowd.steps", false, "add each step to the story")
+	onlySeed  = flag.Int("crowd", 0, "the only seed, whose log is printed")
+	showSteps = flag.Bool("crowd.steps", false, "add each step to the log")
 )
 
 func listSeeds() (seeds []int) {
@@ -29,9 +29,11 @@ func listSeeds() (seeds []int) {
 	for i := range count {
 		seeds = append(seeds, i+1)
 	}
-	for _, hasFailedOnce := range []int{67, 73, 156, 199, 266, 577, 668, 687, 702, 756, 786, 829} {
-		if hasFailedOnce > count {
-			seeds = append(seeds, hasFailedOnce)
+
+	regressions := []int{67, 73, 156, 199, 266, 577, 668, 687, 702, 756, 786, 829} // these seeds found bugs
+	for _, seed := range regressions {
+		if seed > count {
+			seeds = append(seeds, seed)
 		}
 	}
 	return seeds
@@ -45,22 +47,26 @@ func TestCrowds(t *testing.T) {
 			t.Logf("%6d %s", counts[name], name)
 		}
 	})
+
 	for _, seed := range listSeeds() {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				w := newWorld(t, seed)
-				w.runCrowd()
-				w.followAdvice()
-				for _, problem := range slices.Concat(w.listBreaches(), w.listLeftovers()) {
+				sim := newSimulation(t, seed)
+
+				sim.runCrowd()
+				sim.followAdvice()
+
+				for _, problem := range slices.Concat(sim.listViolations(), sim.listLeftovers()) {
 					t.Errorf("seed %d: %s", seed, problem)
 				}
 				if t.Failed() || *onlySeed != 0 {
-					t.Log(strings.Join(w.story, "\n"))
+					t.Log(strings.Join(sim.log, "\n"))
 				}
+
 				mu.Lock()
 				defer mu.Unlock()
-				for name, n := range w.counts {
+				for name, n := range sim.counts {
 					counts[name] += n
 				}
 			})

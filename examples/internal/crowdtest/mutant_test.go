@@ -15,20 +15,24 @@ import (
 func TestMutants(t *testing.T) {
 	defer mutant.Set("")
 	for bug, invariant := range map[string]string{
-		"no-reservation": "I22", "failed-node-untainted": "I20", "verification-unwatched": "I20", "pending-forgotten": "I20",
+		"no-reservation":         "I22",
+		"failed-node-untainted":  "I20",
+		"verification-unwatched": "I20",
+		"pending-forgotten":      "I20",
 	} {
 		t.Run(bug, func(t *testing.T) {
 			mutant.Set(bug)
-			for seed := 3; seed <= 300; seed += 3 {
-				var breaches []string
+			for seed := 3; seed <= 300; seed += 3 { // these seeds have no journal
+				var violations []string
 				synctest.Test(t, func(t *testing.T) {
-					w := newWorld(t, seed)
-					w.runCrowd()
-					breaches = w.listBreaches()
+					sim := newSimulation(t, seed)
+					sim.runCrowd()
+					violations = sim.listViolations()
 				})
-				isExpected := func(breach string) bool { return strings.HasPrefix(breach, invariant) }
-				if at := slices.IndexFunc(breaches, isExpected); at >= 0 {
-					t.Logf("seed %d: %s", seed, breaches[at])
+
+				isExpected := func(violation string) bool { return strings.HasPrefix(violation, invariant) }
+				if at := slices.IndexFunc(violations, isExpected); at >= 0 {
+					t.Logf("seed %d: %s", seed, violations[at])
 					return
 				}
 			}

@@ -21,52 +21,54 @@ type notReadyWorkers struct {
 
 // stopKubelets makes most workers NotReady, while their machines stay reachable. A repair service
 // then reboots each of them.
-func (w *world) stopKubelets(d dice, inParallel func(func())) {
+func (sim *simulation) stopKubelets(d dice, inParallel func(func())) {
 	time.Sleep(d.upTo(faultyTime / 2))
-	for _, node := range w.nodes {
-		if node.Role != lifecycle.Worker || !w.takesPods(node.Name) || d.oneIn(4) {
+	for _, node := range sim.nodes {
+		if node.Role != lifecycle.Worker || !sim.takesPods(node.Name) || d.oneIn(4) {
 			continue
 		}
-		w.logf("the kubelet of %s stops", node.Name)
-		w.count("faults: stopped kubelets")
-		w.cluster.Kubernetes().StopKubelet(node.Name)
-		boot := w.cluster.Machine(node.Name).BootID()
-		w.mu.Lock()
-		w.notReady.boots[node.Name] = boot
-		w.mu.Unlock()
+
+		sim.logf("the kubelet of %s stops", node.Name)
+		sim.count("faults: stopped kubelets")
+		sim.cluster.Kubernetes().StopKubelet(node.Name)
+		boot := sim.cluster.Machine(node.Name).BootID()
+		sim.mu.Lock()
+		sim.notReady.boots[node.Name] = boot
+		sim.mu.Unlock()
 
 		delay := 2*time.Minute + d.upTo(time.Minute)
 		inParallel(func() {
 			time.Sleep(delay)
-			p := w.start("repair."+node.Name, 0)
+			p := sim.start("repair."+node.Name, 0)
 			defer p.exit()
 			spec := ncn.Spec{Op: ncn.OpReboot, Hosts: []string{node.Name}, Role: node.Role}
-			_ = p.tell(describe(spec), func() error { return p.callOperation(spec) })
+			_ = p.runLogged(describe(spec), func() error { return p.callOperation(spec) })
 		})
 	}
 }
 
 // hasStoppedKubelet reports whether the node has not booted since stopKubelets.
-func (w *world) hasStoppedKubelet(node string) bool {
-	w.mu.Lock()
-	boot := w.notReady.boots[node]
-	w.mu.Unlock()
-	return boot != "" && w.cluster.Machine(node).IsUp() && w.cluster.Machine(node).BootID() == boot
+func (sim *simulation) hasStoppedKubelet(node string) bool {
+	sim.mu.Lock()
+	boot := sim.notReady.boots[node]
+	sim.mu.Unlock()
+	return boot != "" && sim.cluster.Machine(node).IsUp() && sim.cluster.Machine(node).BootID() == boot
 }
 
-// checkRepairsTakeTurns follows the events of a process.
+// checkRepairsTakeTurns observes a process's events, and records a violation if more NotReady
+// workers are being repaired at once than the limit allows.
 func (p *process) checkRepairsTakeTurns(e lifecycle.Event) {
-	w := p.w
+	sim := p.sim
 	beginsDrain := e.Type == lifecycle.EventStep && e.Step == stepid.Drain
 	isRepair := false
-	if beginsDrain && w.hasStoppedKubelet(e.Node) {
-		node, _ := w.cluster.Kubernetes().Node(e.Node)
+	if beginsDrain && sim.hasStoppedKubelet(e.Node) {
+		node, _ := sim.cluster.Kubernetes().Node(e.Node)
 		isRepair = !node.Unschedulable // a drained node has its slot
 	}
 
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	state := &w.notReady
+	sim.mu.Lock()
+	defer sim.mu.Unlock()
+	state := &sim.notReady
 	if e.Type == lifecycle.EventEnd || e.Step == stepid.Unlock {
 		delete(state.repairs, e.Run)
 	}
@@ -79,10 +81,11 @@ func (p *process) checkRepairsTakeTurns(e lifecycle.Event) {
 	mayHaveLostReservation := func(_ string, p *process) bool { return p.ctx.Err() != nil || p.cutOff != period{} }
 	maps.DeleteFunc(state.repairs, mayHaveLostReservation)
 	state.repairs[e.Run] = p
-	w.counts["repairs of NotReady workers"]++
-	limit := slices.Max(append(slices.Collect(maps.Values(w.limits)), w.site.Limits.MaxUnavailable, 1))
+	sim.counts["repairs of NotReady workers"]++
+	limit := slices.Max(append(slices.Collect(maps.Values(sim.limits)), sim.site.Limits.MaxUnavailable, 1))
 	if len(state.repairs) > limit {
-		w.breaches = append(w.breaches, fmt.Sprintf("I22: the runs %v repair NotReady workers at once, and the "+
-			"limit is %d", slices.Sorted(maps.Keys(state.repairs)), limit))
+		runs := slices.Sorted(maps.Keys(state.repairs))
+		violation := fmt.Sprintf("I22: the runs %v repair NotReady workers at once, and the limit is %d", runs, limit)
+		sim.violations = append(sim.violations, violation)
 	}
 }

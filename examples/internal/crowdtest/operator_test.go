@@ -16,34 +16,37 @@ import (
 
 // operator knows nothing but what the library shows: jobs, their advice, and the states of nodes.
 type operator struct {
-	*world
+	*simulation
 	programs  []*process // by journal
 	continued map[string]int
 }
 
-func (w *world) followAdvice() {
-	o := operator{world: w, continued: map[string]int{}}
-	for at := range max(len(w.journals), 1) {
-		p := w.start(fmt.Sprint("operator", at), at)
+// followAdvice repairs nodes as the library advises, until none has a problem.
+func (sim *simulation) followAdvice() {
+	o := operator{simulation: sim, continued: map[string]int{}}
+	for at := range max(len(sim.journals), 1) {
+		p := sim.start(fmt.Sprint("operator", at), at)
 		defer p.exit()
 		o.programs = append(o.programs, p)
 	}
 	o.endOpenJobs()
+
 	const maxRounds = 8
 	for range maxRounds {
 		o.rebootNotReadyWorkers()
-		states, err := o.programs[0].site.NodeStates(w.t.Context())
-		require.NoError(w.t, err)
+		states, err := o.programs[0].site.NodeStates(sim.t.Context())
+		require.NoError(sim.t, err)
 		states = slices.DeleteFunc(states, func(n ncn.NodeState) bool { return len(n.Problems) == 0 })
 		if len(states) == 0 {
 			return
 		}
+
 		for _, n := range states {
 			o.repair(n.Node)
 		}
 		time.Sleep(5 * time.Minute)
 	}
-	w.t.Error("the advice has no end")
+	sim.t.Error("the advice has no end")
 }
 
 // endOpenJobs continues or cancels the interrupted jobs, all at once.
@@ -55,9 +58,9 @@ func (o operator) endOpenJobs() {
 		require.NoError(o.t, err)
 		for _, s := range open {
 			if o.dice.oneIn(3) {
-				_ = p.tell("cancel "+s.ID, func() error { return p.jobs.Cancel(p.ctx, s.ID, "test") })
+				_ = p.runLogged("cancel "+s.ID, func() error { return p.jobs.Cancel(p.ctx, s.ID, "test") })
 			}
-			owners.Go(func() { _ = p.tell("run "+s.ID, func() error { return p.jobs.Execute(p.ctx, s.ID) }) })
+			owners.Go(func() { _ = p.runLogged("run "+s.ID, func() error { return p.jobs.Execute(p.ctx, s.ID) }) })
 			time.Sleep(o.dice.upTo(time.Second))
 		}
 	}
@@ -69,10 +72,11 @@ func (o operator) rebootNotReadyWorkers() {
 		if !o.hasStoppedKubelet(node.Name) {
 			continue
 		}
+
 		spec := ncn.Spec{Op: ncn.OpReboot, Hosts: []string{node.Name}, Role: node.Role}
 		states, err := o.programs[0].site.NodeStates(o.t.Context(), node.Name)
 		require.NoError(o.t, err)
-		if states[0].Lock != nil { // the node may owe them after another boot
+		if states[0].Lock != nil { // the actions may be pending again after another boot
 			spec = withPendingActions(spec, []string{"flash", "tune"})
 		}
 		if id, err := o.submit(spec); err != nil {
@@ -86,25 +90,31 @@ func (o operator) repair(node string) {
 	p := o.programs[0]
 	states, err := p.site.NodeStates(p.ctx, node)
 	require.NoError(o.t, err)
-	n := states[0]
-	if len(n.Problems) == 0 {
+	state := states[0]
+	if len(state.Problems) == 0 {
 		return
 	}
-	o.logf("%s: %+v", node, n.Problems)
-	problem := n.Problems[0]
-	if o.continueJob(problem.Job) || n.Lock != nil && o.dice.oneIn(2) && o.continueJob(n.Lock.Job) {
+	o.logf("%s: %+v", node, state.Problems)
+
+	problem := state.Problems[0]
+	if o.continueJob(problem.Job) {
 		return
 	}
-	spec := ncn.Spec{Op: problem.Repair, Hosts: []string{node}, Role: n.Role}
+	if state.Lock != nil && o.dice.oneIn(2) && o.continueJob(state.Lock.Job) {
+		return
+	}
+
+	spec := ncn.Spec{Op: problem.Repair, Hosts: []string{node}, Role: state.Role}
 	if problem.Unreachable {
-		spec.Consent = map[string]ncn.Consent{n.Node: {Unreachable: true}}
+		spec.Consent = map[string]ncn.Consent{state.Node: {Unreachable: true}}
 	}
 	if problem.Force {
 		spec.Force = "as advised"
 	}
-	if n.Lock != nil && len(n.Lock.Actions) > 0 {
-		spec = withPendingActions(spec, n.Lock.Actions)
+	if state.Lock != nil && len(state.Lock.Actions) > 0 {
+		spec = withPendingActions(spec, state.Lock.Actions)
 	}
+
 	id, err := o.submit(spec)
 	if err != nil && strings.Contains(err.Error(), "(tune can be waived)") && spec.Op == ncn.OpRebuild {
 		id, err = o.submit(withPendingActions(spec, []string{"tune"})) // it is due again after the boot
@@ -114,7 +124,8 @@ func (o operator) repair(node string) {
 	}
 }
 
-// withPendingActions follows docs/design/locking.md, for a job that is lost.
+// withPendingActions adds a lock's pending actions to a repair, as docs/design/locking.md
+// recommends if the original job is lost.
 func withPendingActions(spec ncn.Spec, names []string) ncn.Spec {
 	if spec.Op == ncn.OpUncordon || spec.Op == ncn.OpUnlock {
 		spec.Op = ncn.OpMaintain
@@ -136,9 +147,10 @@ func (o operator) submit(spec ncn.Spec) (id string, err error) {
 	if spec.Consent[spec.Hosts[0]].Unreachable {
 		o.count("repairs with consent for an unreachable node")
 	}
+
 	p := o.programs[0]
 	id = p.site.NewID()
-	return id, p.tell(id+" "+describe(spec), func() error { return p.jobs.Run(p.ctx, spec, job.WithID(id)) })
+	return id, p.runLogged(id+" "+describe(spec), func() error { return p.jobs.Run(p.ctx, spec, job.WithID(id)) })
 }
 
 // followAdviceOfJob takes the first advice that differs from the failed request.
@@ -165,7 +177,7 @@ func (o operator) continueJob(id string) bool {
 		}
 		o.continued[id]++
 		o.count("repairs: continued jobs")
-		_ = p.tell("continue "+id, func() error { return p.jobs.Execute(p.ctx, id) })
+		_ = p.runLogged("continue "+id, func() error { return p.jobs.Execute(p.ctx, id) })
 		return true
 	}
 	return false

@@ -16,9 +16,9 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// process is one program. Its context tells the cluster's hooks who calls.
+// process simulates one program. Its context identifies the caller to the cluster's hooks.
 type process struct {
-	w      *world
+	sim    *simulation
 	name   string
 	ctx    context.Context
 	cancel func()
@@ -26,8 +26,8 @@ type process struct {
 	site   *ncn.Site // without a journal, if the crowd has none
 	jobs   *job.Service
 
-	cutOff      period // from the API
-	fatalWrite  int64  // after which the process is killed, or 0
+	cutOff      period // when the process cannot reach the Kubernetes API
+	fatalWrite  int64  // the number of the write after which the process is killed, or 0
 	writes, ids atomic.Int64
 	isDead      atomic.Bool
 }
@@ -35,24 +35,28 @@ type process struct {
 type processKey struct{}
 
 // start starts a process on a journal. Without journals, its jobs end with the process.
-func (w *world) start(name string, at int) *process {
-	site, memory := *w.site, journal.NewMemory()
-	if len(w.journals) > 0 {
-		memory = w.journals[at]
+func (sim *simulation) start(name string, journalIndex int) *process {
+	site := *sim.site
+	memory := journal.NewMemory()
+	if len(sim.journals) > 0 {
+		memory = sim.journals[journalIndex]
 	}
-	p := &process{w: w, name: name, site: &site, store: memory.Process(name)}
-	p.ctx, p.cancel = context.WithCancel(context.WithValue(w.t.Context(), processKey{}, p))
-	site.Actor, site.Kube = name, &lossyAPI{API: site.Kube, w: w}
+	p := &process{sim: sim, name: name, site: &site, store: memory.Process(name)}
+	p.ctx, p.cancel = context.WithCancel(context.WithValue(sim.t.Context(), processKey{}, p))
+
+	site.Actor = name
+	site.Kube = &lossyAPI{API: site.Kube, sim: sim}
 	site.NewID = func() string { return fmt.Sprint(name, "-", p.ids.Add(1)) }
 	site.Observer = func(e lifecycle.Event) {
 		p.checkRepairsTakeTurns(e)
 		if *showSteps && e.Type == lifecycle.EventResult {
-			w.logf("  %s %s: %s", e.Run, e.Step, e.Outcome)
+			sim.logf("  %s %s: %s", e.Run, e.Step, e.Outcome)
 		}
 	}
-	if len(w.journals) > 0 {
+	if len(sim.journals) > 0 {
 		site.Journal = p.store
 	}
+
 	p.jobs = job.New(p.store, ncn.Kind(p.siteOfJobs()))
 	p.jobs.PollInterval = pollInterval
 	return p
@@ -73,8 +77,8 @@ func (p *process) exit() {
 
 func (p *process) kill() {
 	if !p.isDead.Load() {
-		p.w.logf("%s is killed", p.name)
-		p.w.count("faults: kills")
+		p.sim.logf("%s is killed", p.name)
+		p.sim.count("faults: kills")
 		p.exit()
 	}
 }
@@ -88,35 +92,39 @@ func (p *process) drawFaults(d dice) {
 	case 2:
 		ctx, cancel := context.WithTimeout(p.ctx, d.upTo(8*time.Minute))
 		p.ctx = ctx
-		p.w.t.Cleanup(cancel)
+		p.sim.t.Cleanup(cancel)
 	case 3:
 		p.cutOff = d.periodOneIn(1, 5*time.Minute)
-		p.w.logf("%s is cut off from %s", p.name, p.cutOff)
+		p.sim.logf("%s is cut off from %s", p.name, p.cutOff)
 	case 4, 5:
 		api := p.site.Kube.(*lossyAPI)
-		api.every, api.delay = 2+d.Int64N(5), pick(d, 0, d.upTo(time.Minute))
+		api.every = 2 + d.Int64N(5)
+		api.delay = pick(d, 0, d.upTo(time.Minute))
 	}
 }
 
+func (p *process) isAPIUnreachable() bool { return p.sim.apiDown.isNow() || p.cutOff.isNow() }
+
 var errDead = lifecycle.Denied.Errorf("the process is dead")
 
-func (w *world) beforeCall(call fakes.Call) error {
+func (sim *simulation) beforeCall(call fakes.Call) error {
 	switch p, _ := call.Context().Value(processKey{}).(*process); {
 	case p == nil && call.Writes:
-		w.t.Errorf("no kill would stop %s %s, which is missing the context of its caller", call.Op, call.Name)
+		sim.t.Errorf("no kill would stop %s %s, which is missing the context of its caller", call.Op, call.Name)
 	case p == nil:
 	case p.isDead.Load():
 		return errDead
-	case strings.HasPrefix(string(call.Op), "kube.") && (w.apiDown.isNow() || p.cutOff.isNow()):
-		w.count("faults: calls without the API")
+	case strings.HasPrefix(string(call.Op), "kube.") && p.isAPIUnreachable():
+		sim.count("faults: calls without the API")
 		return lifecycle.Unavailable.Errorf("connection refused")
 	}
 	return nil
 }
 
-func (w *world) afterCall(call fakes.Call) error {
+func (sim *simulation) afterCall(call fakes.Call) error {
 	p, _ := call.Context().Value(processKey{}).(*process)
-	if p != nil && (call.Writes || call.Op == fakes.KubeUpdateObject) && p.writes.Add(1) == p.fatalWrite {
+	isWrite := call.Writes || call.Op == fakes.KubeUpdateObject
+	if p != nil && isWrite && p.writes.Add(1) == p.fatalWrite {
 		p.kill()
 		return errDead
 	}
@@ -126,7 +134,7 @@ func (w *world) afterCall(call fakes.Call) error {
 // lossyAPI loses the replies to some writes of the lock table. Such a write may arrive late.
 type lossyAPI struct {
 	kube.API
-	w      *world
+	sim    *simulation
 	every  int64 // 0 means never
 	delay  time.Duration
 	writes atomic.Int64
@@ -136,11 +144,12 @@ func (a *lossyAPI) UpdateObject(ctx context.Context, q kube.ObjectQuery, manifes
 	if a.every == 0 || a.writes.Add(1)%a.every != 0 {
 		return a.API.UpdateObject(ctx, q, manifest)
 	}
-	a.w.count("faults: lost replies")
+
+	a.sim.count("faults: lost replies")
 	if a.delay == 0 {
 		_ = a.API.UpdateObject(ctx, q, manifest)
 	} else {
-		time.AfterFunc(a.delay, func() { _ = a.API.UpdateObject(a.w.t.Context(), q, manifest) })
+		time.AfterFunc(a.delay, func() { _ = a.API.UpdateObject(a.sim.t.Context(), q, manifest) })
 	}
 	return lifecycle.Unknown.Errorf("the connection has ended")
 }

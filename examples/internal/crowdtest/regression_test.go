@@ -17,108 +17,118 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// This file has a small scene for each bug that crowds have found.
+// This file has a regression test for each bug that TestCrowds has found.
 
-// play runs a scene without random faults. The process first has the cluster's journal, and the
-// process second has another. In the end, all nodes must serve.
-func play(t *testing.T, scene func(t *testing.T, first, second *process)) {
+// withTwoProcesses runs a test without random faults. The first process uses the cluster's journal,
+// and the second uses another. Afterwards, all nodes must be in service.
+func withTwoProcesses(t *testing.T, test func(t *testing.T, first, second *process)) {
 	synctest.Test(t, func(t *testing.T) {
 		const seedOfCSMWithTwoJournals = 5
-		w := newWorld(t, seedOfCSMWithTwoJournals)
+		sim := newSimulation(t, seedOfCSMWithTwoJournals)
 		time.Sleep(2 * faultyTime)
-		scene(t, w.start("first", 0), w.start("second", 1))
-		require.Empty(t, w.listBreaches())
-		require.Empty(t, w.listLeftovers())
+
+		test(t, sim.start("first", 0), sim.start("second", 1))
+
+		require.Empty(t, sim.listViolations())
+		require.Empty(t, sim.listLeftovers())
 	})
 }
 
-// runUntil kills the process at its first call in a step, apart from those for the lock table.
-func (p *process) runUntil(step string, op ncn.Op, node string, opts ...ncn.Option) {
-	p.w.cluster.OnCall(func(call fakes.Call) error {
+// runAndKillAt runs an operation, and kills the process at its first call in a step. Calls for the
+// lock table do not count.
+func (p *process) runAndKillAt(step string, op ncn.Op, node string, opts ...ncn.Option) {
+	p.sim.cluster.OnCall(func(call fakes.Call) error {
 		if call.By.Step == step && call.By.Actor == p.name && call.Name != "configmaps" {
 			p.kill()
 		}
-		return p.w.beforeCall(call)
+		return p.sim.beforeCall(call)
 	}, nil)
-	require.Error(p.w.t, operations[op](p.ctx, p.site.Host(node), opts...))
-	require.True(p.w.t, p.isDead.Load())
+
+	require.Error(p.sim.t, operations[op](p.ctx, p.site.Host(node), opts...))
+	require.True(p.sim.t, p.isDead.Load())
 	time.Sleep(5 * time.Minute)
 }
 
 // repairAsAdvised requires the first problem of a node to name an operation, and runs it.
 func (p *process) repairAsAdvised(node string, want ncn.Op) {
-	t := p.w.t
+	t := p.sim.t
 	states, err := p.site.NodeStates(p.ctx, node)
 	require.NoError(t, err)
-	n := states[0]
-	require.NotEmpty(t, n.Problems)
-	require.Equal(t, want, n.Problems[0].Repair)
-	spec := ncn.Spec{Op: want, Hosts: []string{node}, Role: n.Role}
-	if n.Lock != nil && len(n.Lock.Actions) > 0 {
-		spec = withPendingActions(spec, n.Lock.Actions)
+	state := states[0]
+	require.NotEmpty(t, state.Problems)
+	require.Equal(t, want, state.Problems[0].Repair)
+
+	spec := ncn.Spec{Op: want, Hosts: []string{node}, Role: state.Role}
+	if state.Lock != nil && len(state.Lock.Actions) > 0 {
+		spec = withPendingActions(spec, state.Lock.Actions)
 	}
 	require.NoError(t, p.runJob(spec))
 	time.Sleep(5 * time.Minute)
 }
 
 func TestNodeThatADeadOwnerLeftOffHasRepairs(t *testing.T) {
-	play(t, func(t *testing.T, first, second *process) {
-		first.runUntil(stepid.PowerOn, ncn.OpReboot, "ncn-w001")
+	withTwoProcesses(t, func(t *testing.T, first, second *process) {
+		first.runAndKillAt(stepid.PowerOn, ncn.OpReboot, "ncn-w001")
+
 		second.repairAsAdvised("ncn-w001", ncn.OpPowerOn)
 		second.repairAsAdvised("ncn-w001", ncn.OpUnlock)
 	})
 }
 
 func TestReleaseRemovesDeadWaiter(t *testing.T) {
-	play(t, func(t *testing.T, first, second *process) {
+	withTwoProcesses(t, func(t *testing.T, first, second *process) {
 		second.site.Timeouts.MinReady = time.Second // the reboot must end before the waiter's reservation lapses
 		time.AfterFunc(time.Second, func() { _ = ncn.Reboot(first.ctx, first.site.Host("ncn-w002")) })
 		time.AfterFunc(time.Minute, first.kill)
 		require.NoError(t, ncn.Reboot(second.ctx, second.site.Host("ncn-w001")))
 		time.Sleep(5 * time.Minute)
+
 		second.repairAsAdvised("ncn-w002", ncn.OpUnlock)
 	})
 }
 
 func TestMasterThatLeftEtcdIsAdvisedARebuild(t *testing.T) {
-	play(t, func(t *testing.T, first, second *process) {
+	withTwoProcesses(t, func(t *testing.T, first, second *process) {
 		require.NoError(t, ncn.PrepareEtcd(first.ctx, first.site.Host("ncn-m002")))
+
 		second.repairAsAdvised("ncn-m002", ncn.OpRebuild)
 	})
 }
 
 func TestActionOfAnEarlierBootIsShownAsPending(t *testing.T) {
-	play(t, func(t *testing.T, first, second *process) {
-		first.runUntil(stepid.WaitHealthy, ncn.OpReboot, "ncn-w001", ncn.WithAction("tune", nil))
-		first.w.cluster.Machine("ncn-w001").Reboot()
+	withTwoProcesses(t, func(t *testing.T, first, second *process) {
+		first.runAndKillAt(stepid.WaitHealthy, ncn.OpReboot, "ncn-w001", ncn.WithAction("tune", nil))
+		first.sim.cluster.Machine("ncn-w001").Reboot()
 		time.Sleep(5 * time.Minute)
+
 		second.repairAsAdvised("ncn-w001", ncn.OpUnlock)
 	})
 }
 
 func TestResumedDrainTakesItsTurnAgain(t *testing.T) {
-	play(t, func(t *testing.T, first, second *process) {
-		first.w.cluster.OnCall(func(call fakes.Call) error {
+	withTwoProcesses(t, func(t *testing.T, first, second *process) {
+		first.sim.cluster.OnCall(func(call fakes.Call) error {
 			if call.Op == fakes.KubePatchNode {
 				first.kill()
 			}
-			return first.w.beforeCall(call)
+			return first.sim.beforeCall(call)
 		}, nil)
 		require.Error(t, ncn.Drain(first.ctx, first.site.Host("ncn-w001"), ncn.WithID("drain")))
-		second.runUntil(stepid.WaitHealthy, ncn.OpReboot, "ncn-s001")
-		third := first.w.start("third", 0)
+		second.runAndKillAt(stepid.WaitHealthy, ncn.OpReboot, "ncn-s001")
+
+		third := first.sim.start("third", 0)
 		require.ErrorIs(t, third.jobs.Execute(third.ctx, "drain"), lifecycle.Incomplete)
 		third.repairAsAdvised("ncn-s001", ncn.OpUnlock)
 	})
 }
 
 func TestDrainEvictsNoReplacementsAfterAnUncordon(t *testing.T) {
-	play(t, func(t *testing.T, first, _ *process) {
-		admin := first.w.cluster.Kubernetes()
+	withTwoProcesses(t, func(t *testing.T, first, _ *process) {
+		admin := first.sim.cluster.Kubernetes()
 		admin.AddWorkload(memkube.Workload{Kind: "Deployment", Namespace: "default", Name: "web", Replicas: 4})
 		pods := int64(len(admin.Pods()))
 		var evictions atomic.Int64
-		first.w.cluster.OnCall(func(call fakes.Call) error {
+		first.sim.cluster.OnCall(func(call fakes.Call) error {
 			if call.Op == fakes.KubeEvict && call.Writes {
 				admin.Uncordon("ncn-w001")
 				if evictions.Add(1) > pods {
@@ -127,22 +137,27 @@ func TestDrainEvictsNoReplacementsAfterAnUncordon(t *testing.T) {
 			}
 			return nil
 		}, nil)
+
 		require.Error(t, ncn.Drain(first.ctx, first.site.Host("ncn-w001")))
+
 		require.Less(t, evictions.Load(), pods)
 	})
 }
 
 func TestStorageNodeWithStoppedCephIsAdvisedARebuild(t *testing.T) {
-	play(t, func(t *testing.T, first, second *process) {
-		first.runUntil("action-flash", ncn.OpRebuild, "ncn-s003", ncn.Storage, ncn.WithAction("flash", nil))
+	withTwoProcesses(t, func(t *testing.T, first, second *process) {
+		first.runAndKillAt("action-flash", ncn.OpRebuild, "ncn-s003", ncn.Storage, ncn.WithAction("flash", nil))
+
 		second.repairAsAdvised("ncn-s003", ncn.OpRebuild)
 	})
 }
 
+// The first process loses the API while it verifies its node. When it regains access, the second
+// process has already returned the node to service.
 func TestDisplacedOwnerDoesNotCordonAReturnedNode(t *testing.T) {
-	play(t, func(t *testing.T, first, second *process) {
+	withTwoProcesses(t, func(t *testing.T, first, second *process) {
 		var isVerifying, isReturned, hasAPIAgain atomic.Bool
-		first.w.cluster.OnCall(func(call fakes.Call) error {
+		first.sim.cluster.OnCall(func(call fakes.Call) error {
 			if call.Context().Value(processKey{}) != first || !strings.HasPrefix(string(call.Op), "kube.") {
 				return nil
 			}
@@ -154,9 +169,11 @@ func TestDisplacedOwnerDoesNotCordonAReturnedNode(t *testing.T) {
 			}
 			return nil
 		}, nil)
+
 		ended := make(chan error, 1)
 		go func() { ended <- ncn.Reboot(first.ctx, first.site.Host("ncn-w001")) }()
 		time.Sleep(10 * time.Minute)
+
 		require.NoError(t, ncn.Unlock(second.ctx, second.site.Host("ncn-w001")))
 		isReturned.Store(true)
 		require.Error(t, <-ended)

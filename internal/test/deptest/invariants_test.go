@@ -28,7 +28,7 @@ func uncheckedClusters() map[string]string {
 		"examples/guides/contributing_test.go TestPowerConformance":   suite,
 		"examples/guides/extending_test.go TestInstallerConformance":  suite,
 		"examples/guides/upgrade_test.go TestFakesCatchAMissingDrain": judges,
-		"examples/internal/crowdtest/world_test.go newWorld":          judges,
+		"examples/internal/crowdtest/sim_test.go newSimulation":       judges,
 		"examples/site/move_test.go Run":                              noScenario,
 		"examples/upgrade/main_test.go TestFakesCatchAnUnsafeVariant": judges,
 		"internal/test/apitest/zero_test.go newValidArguments":        noScenario,
