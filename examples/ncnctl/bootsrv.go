@@ -138,7 +138,9 @@ func (c *bootContent) buildBootServerConfig(ctx context.Context, a *app, passwor
 func (c *bootContent) openDirOrBucket(a *app) (bootsrv.Content, error) {
 	where, isBucket := strings.CutPrefix(c.Root, "s3://")
 	if !isBucket {
-		if info, err := os.Stat(c.Root); err != nil || !info.IsDir() {
+		info, err := os.Stat(c.Root)
+		isDir := err == nil && info.IsDir()
+		if !isDir {
 			return nil, lifecycle.Invalid.Errorf(
 				"--root: there is no directory %s: ncnctl bootsrv init DIR writes an example", c.Root)
 		}
@@ -146,7 +148,8 @@ func (c *bootContent) openDirOrBucket(a *app) (bootsrv.Content, error) {
 	}
 
 	bucket, prefix, _ := strings.Cut(where, "/")
-	key, secret, endpoint := a.env("AWS_ACCESS_KEY_ID"), a.env("AWS_SECRET_ACCESS_KEY"), a.env("AWS_ENDPOINT_URL")
+	endpoint := a.env("AWS_ENDPOINT_URL")
+	key, secret := a.env("AWS_ACCESS_KEY_ID"), a.env("AWS_SECRET_ACCESS_KEY")
 	if key == "" || secret == "" {
 		return nil, lifecycle.Invalid.Errorf("%s needs keys: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY", c.Root)
 	}

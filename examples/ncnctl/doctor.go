@@ -393,11 +393,13 @@ func listNodeGateChecks(s *ncn.Site, nodes []lifecycle.Node, upgrade ncn.Spec) (
 		const reason = "the prerequisites have the same suites"
 		maps.Copy(withoutTests.Waive, ncn.Waivers{"validate-before": reason, "validate": reason})
 	}
+
 	for _, n := range nodes {
 		h := s.Host(n.Name)
 		add := func(what string, run func(context.Context) error) {
 			gates = append(gates, doctorCheck{Name: what, Node: n.Name, run: run})
 		}
+
 		add(gateSafeToDisrupt, func(ctx context.Context) error { return ncn.CheckSafeToDisrupt(ctx, h, withoutTests) })
 		if s.Installer != nil && n.Role != lifecycle.Standalone {
 			image := ncn.Spec{Image: upgrade.ImageFor(n.Role)}

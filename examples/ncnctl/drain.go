@@ -261,6 +261,7 @@ func printEvictionPolicy(w *console, args *ncn.DrainArgs) {
 			"regardless of PodDisruptionBudgets.")
 		return
 	}
+
 	data := "Data in emptyDir volumes is lost."
 	if args != nil && args.EmptyDir != nil && !*args.EmptyDir {
 		data = "Pods with emptyDir data block the drain."
@@ -269,6 +270,7 @@ func printEvictionPolicy(w *console, args *ncn.DrainArgs) {
 	if args == nil {
 		return
 	}
+
 	for _, namespace := range slices.Sorted(maps.Keys(args.Namespaces)) {
 		rule := args.Namespaces[namespace]
 		if rule.Unmanaged {

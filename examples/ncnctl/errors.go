@@ -121,6 +121,7 @@ func exitCodeForError(err error) int {
 	case state != "":
 		return exitFailed
 	}
+
 	switch lifecycle.KindOf(err) { // no run was started
 	case lifecycle.Invalid, lifecycle.Unauthenticated, lifecycle.Denied, lifecycle.NotFound,
 		lifecycle.Precondition, lifecycle.Conflict:

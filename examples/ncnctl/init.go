@@ -106,6 +106,7 @@ func (c *initCmd) recordLogin(ctx context.Context, a *app, file string) (site.Lo
 	if err != nil {
 		return login, err
 	}
+
 	if login.ConfigErr != nil {
 		hasFailed := login.Node == "" && !errors.As(login.Err, new(*sshrun.UnknownHostError))
 		if hasFailed && c.Kind != "netboot" {
@@ -117,6 +118,7 @@ func (c *initCmd) recordLogin(ctx context.Context, a *app, file string) (site.Lo
 		}
 		a.stderr.printf("Warning: ignoring your SSH configuration: %s", lifecycle.CauseText(login.ConfigErr))
 	}
+
 	isRefused := login.Node == "" && errors.Is(login.Err, lifecycle.Unauthenticated)
 	if isRefused && c.Kind != "netboot" {
 		retry := a.formatCommandWithout([]string{"--ssh-user"}, "--ssh-user", "USER")

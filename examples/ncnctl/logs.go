@@ -154,6 +154,7 @@ func listStepAttempts(h job.HostStatus, records []journal.Record) (entries []log
 	for _, step := range journal.StatusOf(records).Steps {
 		summaries[step.ID] = step.Summary
 	}
+
 	var previous time.Time
 	for _, r := range records {
 		entry := logEntry{Host: h.Name, Step: r.Step, Summary: summaries[r.Step], Started: r.Time, Outcome: "begun"}
@@ -165,9 +166,12 @@ func listStepAttempts(h job.HostStatus, records []journal.Record) (entries []log
 		case journal.RecordWithdrawal:
 			entries = entries[:max(0, last)]
 		case journal.RecordResult:
-			entry.Started, entry.Ended, entry.Outcome, entry.Message = previous, r.Time, string(r.Outcome), r.Message
+			entry.Started, entry.Ended = previous, r.Time
+			entry.Outcome = string(r.Outcome)
+			entry.Message = r.Message
 			if last >= 0 && entries[last].Step == r.Step && entries[last].Ended.IsZero() {
-				entry.Started, entries = entries[last].Started, entries[:last]
+				entry.Started = entries[last].Started
+				entries = entries[:last]
 			}
 			entries = append(entries, entry)
 		}

@@ -58,6 +58,7 @@ func (a *app) refusalWithAdvice(p job.Preview) error {
 	if p.Err() == nil || details == nil {
 		return p.Err()
 	}
+
 	e := &commandError{err: p.Err(), nodes: details.Nodes}
 	e.help = advice.RenderRefusal(details.Advice, a.formatNcnctlCommand, func(consent ...string) string {
 		replaced := []string{"--unreachable", "--from", "--disk", "--accept", "--accept-shown", "--waive"}
@@ -67,6 +68,7 @@ func (a *app) refusalWithAdvice(p job.Preview) error {
 		e.help.Hints = append(e.help.Hints,
 			"on a terminal, --accept-shown REASON accepts all listed losses in one confirmation")
 	}
+
 	hasUnevictablePods := func(n ncn.NodePreview) bool { return len(n.UnevictablePods) > 0 }
 	if errors.Is(p.Err(), lifecycle.Timeout) && slices.ContainsFunc(details.Nodes, hasUnevictablePods) {
 		e.help = e.help.WithNext(advice.Retry(a.formatOriginalCommand(), afterFixingCause))

@@ -60,6 +60,7 @@ var weekdayNames = []string{"Sun", "Mon", "Tue", "Wed", "Thu", "Fri", "Sat"}
 func (w *windowFlag) UnmarshalText(text []byte) error {
 	fail := fmt.Errorf("%q is not a valid window: want one such as Mon-Fri 22:00-05:00 Europe/Zurich", text)
 	fields := strings.Fields(string(text))
+
 	var got rollout.Window
 	if len(fields) > 1 && !strings.Contains(fields[0], ":") {
 		days, ok := parseWeekdays(fields[0])
@@ -69,6 +70,7 @@ func (w *windowFlag) UnmarshalText(text []byte) error {
 		got.Days = days
 		fields = fields[1:]
 	}
+
 	if len(fields) == 0 || len(fields) > 2 {
 		return fail
 	}
@@ -80,6 +82,7 @@ func (w *windowFlag) UnmarshalText(text []byte) error {
 	if len(fields) == 2 {
 		got.Location = fields[1]
 	}
+
 	w.Window = got
 	return nil
 }

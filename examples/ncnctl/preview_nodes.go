@@ -235,6 +235,7 @@ func printWork(w *console, spec ncn.Spec, n ncn.NodePreview) {
 	if n.LeavesEtcd {
 		w.printf("  The etcd member will be removed and added again, after an etcd snapshot.")
 	}
+
 	if n.PodsCannotMove && evictsPods(spec) {
 		w.printf("  WARNING: no other node can run the evicted pods, unless they tolerate its taints. "+
 			"They stay pending until %s returns; --no-drain leaves them in place.", n.Node)
@@ -250,6 +251,7 @@ func printWork(w *console, spec ncn.Spec, n ncn.NodePreview) {
 	for _, path := range n.MissingBackupPaths {
 		w.printf("  WARNING: backup path %s is missing on %s. Check it for typos.", path, n.Node)
 	}
+
 	w.printField("  Has to wait", n.WaitReason)
 	w.printField("  Services to stop", strings.Join(n.Services, ", "))
 	w.printField("  Actions", strings.Join(n.Actions, ", "))

@@ -204,7 +204,8 @@ func (p *progressDisplay) applyNodeEvent(e lifecycle.Event) {
 		j.wait.set("", e.Time)
 	case lifecycle.EventStep:
 		if n.isAtStep(e.Step) { // the run tries the step again
-			n.steps, n.cause = n.steps[:len(n.steps)-1], notice{}
+			n.steps = n.steps[:len(n.steps)-1]
+			n.cause = notice{}
 			j.failures = slices.DeleteFunc(j.failures, func(other *nodeProgress) bool { return other == n })
 		}
 		n.beginStep(e)

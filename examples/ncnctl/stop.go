@@ -24,6 +24,7 @@ func (a *app) watchSignals(ctx context.Context) (context.Context, func()) {
 	stop, terminate := make(chan struct{}), make(chan struct{})
 	a.stop, a.terminate = stop, terminate
 	ctx, cancel := context.WithCancel(ctx)
+
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		select {
@@ -32,18 +33,21 @@ func (a *app) watchSignals(ctx context.Context) (context.Context, func()) {
 		case <-ctx.Done():
 			return
 		}
+
 		a.isSignaled.Store(true)
 		pause := a.pauseOwnJob.Load()
 		if pause != nil { // pause first, or a server could take over the job as soon as this process releases it
 			_ = (*pause)() // runOwnJob reports the error
 		}
 		close(stop)
+
 		if pause == nil && !a.executing.Load() {
 			cancel()
 			return
 		}
 		a.announceStop(ctx, interrupts.Stop, terminate)
 	})
+
 	return ctx, func() {
 		cancel()
 		done()
