@@ -92,7 +92,8 @@ func TestConfirmationOfNineNodesFitsOnAScreen(t *testing.T) {
 	for _, release := range []fakes.Release{fakes.CSM12, fakes.CSM16} {
 		t.Run(string(release), func(t *testing.T) {
 			k8s, ceph := release.NextImages()
-			images := fmt.Sprintf(" --image %s:%s --storage-image %s:%s", k8s.Path, k8s.Version, ceph.Path, ceph.Version)
+			images := fmt.Sprintf(" --image %s:%s --storage-image %s:%s",
+				k8s.Path, k8s.Version, ceph.Path, ceph.Version)
 			onCSMCluster(t, release, func(o operator) {
 				_, _, stderr := o.run(strings.Fields(upgradeOfNineNodes + images)...)
 

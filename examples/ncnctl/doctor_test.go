@@ -250,9 +250,14 @@ func TestDoctorFailsIfTheBackupKeyCannotDecrypt(t *testing.T) {
 				keys := lifecycle.StaticCredentials{"age": {Password: lifecycle.NewSecret(tt.key.String())}}
 				ncnSite := *o.Site()
 				ncnSite.Credentials = keys
-				ncnSite.Backups = agecrypt.New(ncnSite.Backups, agecrypt.Config{Recipients: encrypt.Recipients, Identities: keys})
+				config := agecrypt.Config{Recipients: encrypt.Recipients, Identities: keys}
+				ncnSite.Backups = agecrypt.New(ncnSite.Backups, config)
 				withSite := func(a *app) {
-					a.site = &site.Site{File: site.File{Cluster: "lab", Encrypt: encrypt}, NCN: &ncnSite, Journal: ncnSite.Journal}
+					a.site = &site.Site{
+						File:    site.File{Cluster: "lab", Encrypt: encrypt},
+						NCN:     &ncnSite,
+						Journal: ncnSite.Journal,
+					}
 				}
 
 				var out syncBuffer

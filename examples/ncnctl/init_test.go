@@ -197,7 +197,9 @@ func TestDayOneOnPlainKubernetes(t *testing.T) {
 	home := useEmptyHome(t)
 	labSite := loadSite(t, l).File
 	homeFiles := map[string]string{
-		".kube/config": labSite.Kubeconfig, ".ssh/id_ed25519": labSite.SSH.Key, ".ssh/known_hosts": labSite.SSH.KnownHosts,
+		".kube/config":     labSite.Kubeconfig,
+		".ssh/id_ed25519":  labSite.SSH.Key,
+		".ssh/known_hosts": labSite.SSH.KnownHosts,
 	}
 	for path, file := range homeFiles {
 		require.NoError(t, os.MkdirAll(filepath.Dir(filepath.Join(home, path)), 0o700))

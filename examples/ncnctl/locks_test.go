@@ -99,7 +99,8 @@ func TestCommandWaitsForTheLockOfAnotherJob(t *testing.T) {
 				}
 				time.Sleep(time.Minute)
 
-				code, _, stderr := o.run(append(strings.Fields(tt.command), tt.second, "--confirm", tt.second, "--quiet")...)
+				args := append(strings.Fields(tt.command), tt.second, "--confirm", tt.second, "--quiet")
+				code, _, stderr := o.run(args...)
 
 				assert.Equal(o.t, exitOK, code)
 				assert.Contains(o.t, stderr, tt.first+" (rebuild, job ")

@@ -150,7 +150,9 @@ func TestContinueRenewsAnAcceptanceThatHasEnded(t *testing.T) {
 				if followsAdvice {
 					command = giveReasons(o.findCommand(next, "--accept worker1:volume:db="))
 				}
-				require.Regexp(o.t, `volume:db: .*shop/orders.*accepted: ticket-7`, o.answer("worker1", exitOK, command))
+				prompt := o.answer("worker1", exitOK, command)
+
+				require.Regexp(o.t, `volume:db: .*shop/orders.*accepted: ticket-7`, prompt)
 				o.requireGenerations(2, 1)
 			})
 		})

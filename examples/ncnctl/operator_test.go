@@ -127,7 +127,10 @@ func onPlainCluster(t *testing.T, layout fakes.Layout, test func(operator)) {
 	inBubble(t, func(t *testing.T) {
 		cluster := fakes.NewCluster(t, layout)
 		test(operator{cluster, t, &ncn.Site{
-			Inventory: kube.Inventory{API: cluster.Kube()}, Exec: cluster.Exec(), Kube: cluster.Kube(), Journal: cluster.Journal(),
+			Inventory: kube.Inventory{API: cluster.Kube()},
+			Exec:      cluster.Exec(),
+			Kube:      cluster.Kube(),
+			Journal:   cluster.Journal(),
 			Actions: []ncn.Action{{
 				Name: "p", Phase: ncn.Drained, Applies: ncn.OnRequest,
 				Do: ncn.Func(func(context.Context, ncn.Task) error { return nil }),

@@ -299,8 +299,12 @@ func TestAllEntriesRefuseAlike(t *testing.T) {
 			route: "POST /ncn/HOST/wipe", command: "step wipe",
 		}},
 		"node of an open job": {kind: lifecycle.Conflict, code: exitLocked, setUp: submitOtherJob, request: request{
-			operation: ncn.Rebuild, options: []ncn.Option{ncn.Worker}, spec: ncn.Spec{Op: ncn.OpRebuild, Role: ncn.Worker},
-			workflow: "rebuild", route: `POST /ncn/rebuild {"hosts": ["HOST"]}`, command: "rebuild",
+			operation: ncn.Rebuild,
+			options:   []ncn.Option{ncn.Worker},
+			spec:      ncn.Spec{Op: ncn.OpRebuild, Role: ncn.Worker},
+			workflow:  "rebuild",
+			route:     `POST /ncn/rebuild {"hosts": ["HOST"]}`,
+			command:   "rebuild",
 		}},
 	}
 	for name, tt := range tests {

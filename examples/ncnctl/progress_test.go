@@ -20,7 +20,11 @@ import (
 
 // withDisplay starts the progress display for a job on worker1. The test sends it events, and
 // inspects the screen.
-func withDisplay(t *testing.T, setUp func(*app, *screen), test func(t *testing.T, s *screen, send func(lifecycle.Event))) {
+func withDisplay(
+	t *testing.T,
+	setUp func(*app, *screen),
+	test func(t *testing.T, s *screen, send func(lifecycle.Event)),
+) {
 	synctest.Test(t, func(t *testing.T) {
 		s := new(screen)
 		a := newApp(globalFlags{}, nil, strings.NewReader(""), io.Discard, s, noEnv)

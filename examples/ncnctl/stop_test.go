@@ -285,7 +285,8 @@ func TestContinueRefusesAJobWhoseActionIsMissing(t *testing.T) {
 					Do: ncn.Func(func(context.Context, ncn.Task) error { return lifecycle.Internal }),
 				}}
 				program := job.New(s.Journal, ncn.Kind(s))
-				id, err := program.Submit(ctx, ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{"ncn-w001"}, Role: ncn.Worker})
+				spec := ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{"ncn-w001"}, Role: ncn.Worker}
+				id, err := program.Submit(ctx, spec)
 				require.NoError(o.t, err)
 				if isPaused {
 					require.NoError(o.t, program.Pause(ctx, id, "lunch"))
