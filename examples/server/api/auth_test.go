@@ -121,7 +121,8 @@ func TestAuthorization(t *testing.T) {
 	const authorized = 0 // any status but 401 and 403
 	withToken := func(change func(*claims)) string { return "Bearer " + idp.signToken(t, jose.RS256, idp.key, change) }
 	aMinuteAgo := jwt.NewNumericDate(time.Now().Add(-time.Minute))
-	unsigned := base64.RawURLEncoding.EncodeToString([]byte(`{"alg":"none"}`)) + "." + strings.Split(admin, ".")[1] + "."
+	algNone := base64.RawURLEncoding.EncodeToString([]byte(`{"alg":"none"}`))
+	unsigned := algNone + "." + strings.Split(admin, ".")[1] + "."
 
 	tests := map[string]struct {
 		header  string
@@ -210,7 +211,8 @@ func TestSessionsRecordTheCaller(t *testing.T) {
 // A token that cannot be checked is not the client's fault.
 func TestIssuerUnavailable(t *testing.T) {
 	idp := newIssuer(t)
-	s := api.New(api.Config{Site: idp.server.Site, Jobs: idp.server.Jobs, Authorize: trustKeysAt("http://127.0.0.1:1/")})
+	const unreachable = "http://127.0.0.1:1/"
+	s := api.New(api.Config{Site: idp.server.Site, Jobs: idp.server.Jobs, Authorize: trustKeysAt(unreachable)})
 	req := httptest.NewRequest(http.MethodGet, "/ncn/reboot", nil)
 	req.Header.Set("Authorization", "Bearer "+idp.adminToken(t))
 	w := httptest.NewRecorder()

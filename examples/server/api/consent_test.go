@@ -34,7 +34,8 @@ func TestContinueTakesConsentForOneNode(t *testing.T) {
 		require.Contains(t, fmt.Sprint(help.Alternatives), "[continue "+id+" --unreachable ncn-w002")
 
 		const consent = `{"consent": {"ncn-w002": {"unreachable": true}}}`
-		srv.expect(t, http.StatusBadRequest, "POST "+path+"/continue", `{"consent": {"ncn-w001": {"unreachable": true}}}`)
+		const forOtherNode = `{"consent": {"ncn-w001": {"unreachable": true}}}`
+		srv.expect(t, http.StatusBadRequest, "POST "+path+"/continue", forOtherNode)
 		require.NotEqual(t, lifecycle.StateDone, srv.sendAndWait(t, "POST", path+"/continue", "").State)
 
 		require.Equal(t, lifecycle.StateDone, srv.sendAndWait(t, "POST", path+"/continue", consent).State)

@@ -187,7 +187,8 @@ func TestErrorsDoNotNameTheDirOfTheDocs(t *testing.T) {
 func TestNextNamesNoRouteThatWouldBeDenied(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		srv := newEmbeddedServer(t, fakes.Layout{Masters: 1, Workers: 3})
-		id, err := srv.Jobs.Submit(t.Context(), ncn.Spec{Op: ncn.OpPowerOff, Hosts: []string{"ncn-w001"}, Force: "hangs"})
+		forced := ncn.Spec{Op: ncn.OpPowerOff, Hosts: []string{"ncn-w001"}, Force: "hangs"}
+		id, err := srv.Jobs.Submit(t.Context(), forced)
 		require.NoError(t, err)
 		srv.expect(t, 200, "POST /jobs/"+id+"/pause", testReason)
 		next := func() string {

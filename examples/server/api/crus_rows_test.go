@@ -137,7 +137,9 @@ func crusProcedureRows() map[string]rowCheck {
 					"40 nodes are two steps")
 				require.NotContains(t, ended.Messages, "Quiesce requested in step 2: moving to QUIESCING")
 			}),
-		"procedure | quiesce by the workload manager": expectCRUSMessage("All nodes quiesced in step 1: moving to QUIESCED"),
+		"procedure | quiesce by the workload manager": expectCRUSMessage(
+			"All nodes quiesced in step 1: moving to QUIESCED",
+		),
 		"procedure | take out of service": afterUpgrade(
 			func(t require.TestingT, _ *serverFixture, compute memcompute.Admin, _ api.CrusStatus) {
 				require.Equal(t, 30, compute.PeakDrainedNodes())
@@ -151,7 +153,8 @@ func crusProcedureRows() map[string]rowCheck {
 		"procedure | put back into service": afterUpgrade(
 			func(t require.TestingT, _ *serverFixture, compute memcompute.Admin, _ api.CrusStatus) {
 				for _, node := range compute.Nodes() {
-					if state, _ := compute.SlurmState(node); !slices.Contains(compute.GroupMembers("compute-failed"), node) {
+					state, _ := compute.SlurmState(node)
+					if !slices.Contains(compute.GroupMembers("compute-failed"), node) {
 						require.NotContains(t, state, "+", node)
 					}
 				}
@@ -193,8 +196,8 @@ func crusEndpointRows() map[string]rowCheck {
 		"endpoints | GET /session": afterUpgrade(
 			func(t require.TestingT, srv *serverFixture, _ memcompute.Admin, ended api.CrusStatus) {
 				var list []api.CrusStatus
-				require.NoError(t, json.Unmarshal([]byte(srv.sendRequest(srv.read, "GET", "/apis/crus/session", "").body),
-					&list))
+				response := srv.sendRequest(srv.read, "GET", "/apis/crus/session", "")
+				require.NoError(t, json.Unmarshal([]byte(response.body), &list))
 				require.True(t, slices.ContainsFunc(list, func(s api.CrusStatus) bool {
 					return s.UpgradeID == ended.UpgradeID && s.Completed
 				}))

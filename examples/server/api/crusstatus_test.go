@@ -32,7 +32,8 @@ func TestCRUSMessagesAreCompleteAndNameNodes(t *testing.T) {
 		compute.PowerOff(dead)
 		time.Sleep(time.Hour)
 
-		jobs := job.New(cluster.Journal(), crus.Kind(crus.Session{Groups: cluster.Groups(), Boot: cluster.BOS(), WLM: cluster.Slurm()}))
+		session := crus.Session{Groups: cluster.Groups(), Boot: cluster.BOS(), WLM: cluster.Slurm()}
+		jobs := job.New(cluster.Journal(), crus.Kind(session))
 		id, err := jobs.Submit(t.Context(), crus.Spec{
 			StartingLabel: "to-upgrade", UpgradingLabel: "upgrading", FailedLabel: "failed",
 			UpgradeStepSize: 4, UpgradeTemplateID: "cos-2.5", WorkloadManagerType: "slurm",

@@ -21,7 +21,9 @@ func TestDestroyOSDs(t *testing.T) {
 	idp := newIssuer(t)
 	ncnSite := fakes.NewCluster(t, fakes.Layout{Masters: 1, Storage: 4}).Site()
 	handler := api.New(api.Config{
-		Site: ncnSite, Jobs: site.NewJobService(ncnSite, crus.Session{}, maintenance.Config{}), Authorize: idp.server.Authorize,
+		Site:      ncnSite,
+		Jobs:      site.NewJobService(ncnSite, crus.Session{}, maintenance.Config{}),
+		Authorize: idp.server.Authorize,
 	}).Handler()
 
 	const (
@@ -34,11 +36,15 @@ func TestDestroyOSDs(t *testing.T) {
 		code         int
 		destroys     bool
 	}{
-		"default":                  {path: "/ncn/rebuild", code: 200},
-		"empty consent":            {path: "/ncn/rebuild", fields: `,"consent":{}`, code: 200},
-		"flag is false":            {path: "/ncn/rebuild", fields: `,"destroyOSDs":false`, code: 200},
-		"flag":                     {path: "/ncn/rebuild", fields: flag, code: 200, destroys: true},
-		"flag with two nodes":      {path: "/ncn/rebuild", fields: `,"hosts":["ncn-s001","ncn-s002"]` + flag, code: 400},
+		"default":       {path: "/ncn/rebuild", code: 200},
+		"empty consent": {path: "/ncn/rebuild", fields: `,"consent":{}`, code: 200},
+		"flag is false": {path: "/ncn/rebuild", fields: `,"destroyOSDs":false`, code: 200},
+		"flag":          {path: "/ncn/rebuild", fields: flag, code: 200, destroys: true},
+		"flag with two nodes": {
+			path:   "/ncn/rebuild",
+			fields: `,"hosts":["ncn-s001","ncn-s002"]` + flag,
+			code:   400,
+		},
 		"consent for another node": {path: "/ncn/rebuild", fields: otherConsent, code: 400},
 		"consent":                  {path: "/ncn/rebuild", fields: consent, code: 200, destroys: true},
 		"reboot with the flag":     {path: "/ncn/reboot", fields: flag, code: 400},

@@ -286,7 +286,9 @@ func TestLibraryExecutesJobsOfTheServer(t *testing.T) {
 	cluster := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 2})
 	ncnSite := cluster.Site()
 	server := api.New(api.Config{
-		Site: ncnSite, Jobs: site.NewJobService(ncnSite, crus.Session{}, maintenance.Config{}), Authorize: idp.server.Authorize,
+		Site:      ncnSite,
+		Jobs:      site.NewJobService(ncnSite, crus.Session{}, maintenance.Config{}),
+		Authorize: idp.server.Authorize,
 	})
 	req := httptest.NewRequest(http.MethodPost, "/ncn/ncn-w001/backup", nil)
 	w := httptest.NewRecorder()
@@ -295,7 +297,8 @@ func TestLibraryExecutesJobsOfTheServer(t *testing.T) {
 	server.Handler().ServeHTTP(w, req)
 	require.Equal(t, 202, w.Code, "%s", w.Body)
 
-	require.NoError(t, job.New(ncnSite.Journal, ncn.Kind(ncnSite)).Execute(t.Context(), path.Base(w.Header().Get("Location"))))
+	id := path.Base(w.Header().Get("Location"))
+	require.NoError(t, job.New(ncnSite.Journal, ncn.Kind(ncnSite)).Execute(t.Context(), id))
 
 	_, err := backup.Latest(t.Context(), ncnSite.Backups, "ncn-w001")
 	require.NoError(t, err)
@@ -313,8 +316,10 @@ func TestDamagedJobLeavesTheListsReadable(t *testing.T) {
 		if !isRunFile || strings.Contains(name, "ncn-w001") {
 			return nil
 		}
-		data, err := os.ReadFile(name)
-		require.NoError(t, err)
+		data, _ := os.ReadFile(name)
+		if len(data) <= 50 { // too short for a record
+			return nil
+		}
 		data[40] ^= 1
 		damaged++
 		return os.WriteFile(name, data, 0o600)

@@ -195,8 +195,8 @@ func tryFutureSession(t require.TestingT, srv *serverFixture, change string) (in
 	var detail api.SessionDetail
 	if response.code == 200 {
 		require.NoError(t, json.Unmarshal([]byte(response.body), &id), response.body)
-		require.NoError(t,
-			json.Unmarshal([]byte(srv.sendRequest(srv.read, "GET", "/v1/maintenance/"+id.ID+"/detail", "").body), &detail))
+		shown := srv.sendRequest(srv.read, "GET", "/v1/maintenance/"+id.ID+"/detail", "")
+		require.NoError(t, json.Unmarshal([]byte(shown.body), &detail))
 		require.Equal(t, 200, srv.sendRequest(srv.admin, "DELETE", "/v1/maintenance/"+id.ID, "").code)
 	}
 	return response.code, detail

@@ -133,7 +133,8 @@ func expectSteps(host, name string, steps ...string) rowCheck {
 		require.Equal(t, `"ok"`, change.body)
 		require.NotEmpty(t, change.steps, "the journal has no run of it")
 		for _, s := range steps {
-			require.Contains(t, []lifecycle.Outcome{lifecycle.OutcomeDone, lifecycle.OutcomeUnchanged}, change.steps[s], s)
+			outcome := change.steps[s]
+			require.Contains(t, []lifecycle.Outcome{lifecycle.OutcomeDone, lifecycle.OutcomeUnchanged}, outcome, s)
 		}
 	}
 }

@@ -25,9 +25,14 @@ func TestRoutesWithoutCrayServices(t *testing.T) {
 		file.Nodes[name] = site.Node{Addr: n.Addr}
 	}
 	text, err := yaml.Marshal(site.File{
-		Cluster: file.Cluster, Inventory: site.FromKubernetes, Kubeconfig: file.Kubeconfig, SSH: file.SSH, Journal: file.Journal,
-		Nodes: file.Nodes, Poll: file.Poll,
-		Settle: file.Settle,
+		Cluster:    file.Cluster,
+		Inventory:  site.FromKubernetes,
+		Kubeconfig: file.Kubeconfig,
+		SSH:        file.SSH,
+		Journal:    file.Journal,
+		Nodes:      file.Nodes,
+		Poll:       file.Poll,
+		Settle:     file.Settle,
 	})
 	require.NoError(t, err)
 	require.NoError(t, os.WriteFile(l.SiteFile(), text, 0o600))

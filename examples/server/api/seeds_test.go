@@ -260,7 +260,14 @@ func expectStatusCodes(name, body string) rowCheck {
 			token, host string
 			code        int
 		}{
-			{"", "ncn-w001", 401}, {"x.y.z", "ncn-w001", 401}, {srv.admin, "Not_A_Name", 400}, {srv.admin, "ncn-x999", 404},
+			{
+				"",
+				"ncn-w001",
+				401,
+			},
+			{"x.y.z", "ncn-w001", 401},
+			{srv.admin, "Not_A_Name", 400},
+			{srv.admin, "ncn-x999", 404},
 			{srv.read, "ncn-w001", 403},
 		}
 		for _, tt := range tests {

@@ -28,8 +28,9 @@ func TestUpgradeIsPreviewedSubmittedAndContinued(t *testing.T) {
 		srv.Cluster = "lab"
 		srv.serveJobs(t)
 
-		preview, request := srv.preview(t, ncnRequest(`{"op": "upgrade", "hosts": ["ncn-w001", "ncn-w002"], "role": "worker",
-			"image": {"path": "ncn-images/k8s", "version": "0.1.110"}}`))
+		const upgrade = `{"op": "upgrade", "hosts": ["ncn-w001", "ncn-w002"], "role": "worker",
+			"image": {"path": "ncn-images/k8s", "version": "0.1.110"}}`
+		preview, request := srv.preview(t, ncnRequest(upgrade))
 		require.Empty(t, preview.Refusal)
 		require.NotEmpty(t, preview.Details.Nodes[0].Erases)
 		require.NotEmpty(t, preview.Job.Hosts[0].Steps)
@@ -87,7 +88,8 @@ func TestEveryKindOfJobIsPreviewedAndSubmitted(t *testing.T) {
 				srv.createComputeGroups()
 				srv.serveJobs(t)
 
-				preview, request := srv.preview(t, fmt.Sprintf(`{"kind": %q, "spec": %s, "labels": {"a": "b"}}`, kind, spec))
+				body := fmt.Sprintf(`{"kind": %q, "spec": %s, "labels": {"a": "b"}}`, kind, spec)
+				preview, request := srv.preview(t, body)
 				require.Empty(t, preview.Refusal)
 
 				path := srv.submit(t, request)
@@ -220,7 +222,10 @@ func TestSpecCannotNameFilesOrOverrideSafeguards(t *testing.T) {
 
 				// All other settings together do not permit the spec.
 				srv.Allow = api.Allow{
-					Force: !tt.allow.Force, Drain: !tt.allow.Drain, Paths: !tt.allow.Paths, Validate: !tt.allow.Validate,
+					Force:    !tt.allow.Force,
+					Drain:    !tt.allow.Drain,
+					Paths:    !tt.allow.Paths,
+					Validate: !tt.allow.Validate,
 				}
 				for _, route := range []string{"POST /jobs", "POST /jobs/preview", "PUT " + canceled} {
 					srv.expect(t, 403, route, ncnRequest(tt.spec))
@@ -238,7 +243,8 @@ func TestSpecCannotNameFilesOrOverrideSafeguards(t *testing.T) {
 func TestForcedJobOfAnotherProgramCanOnlyBeHalted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		srv := newEmbeddedServer(t, fakes.Layout{Masters: 1, Workers: 3})
-		id, err := srv.Jobs.Submit(t.Context(), ncn.Spec{Op: ncn.OpPowerOff, Hosts: []string{"ncn-w001"}, Force: "hangs"})
+		forced := ncn.Spec{Op: ncn.OpPowerOff, Hosts: []string{"ncn-w001"}, Force: "hangs"}
+		id, err := srv.Jobs.Submit(t.Context(), forced)
 		require.NoError(t, err)
 
 		srv.requireOnlyHalts(t, "/jobs/"+id, "ncn-w001")
@@ -343,11 +349,13 @@ func TestReaderDoesNotSeeTheServersGlobalData(t *testing.T) {
 		srv.addDocs(t, "1.5.0")
 		srv.serveJobs(t)
 		const image = `"image": {"path": "ncn-images/k8s", "version": "0.1.110"}`
-		srv.cluster.Fail(fakes.Exec.Command("ncn.wipe-start").On("ncn-w003"), lifecycle.Denied) // advice repeats the spec
+		setImage := ncnRequest(`{"op": "boot-parameters", "hosts": ["ncn-w002"], ` + image + "}")
+		// The rebuild fails, so that its advice repeats the spec.
+		srv.cluster.Fail(fakes.Exec.Command("ncn.wipe-start").On("ncn-w003"), lifecycle.Denied)
 
 		jobs := []job.Status{
 			srv.sendAndWait(t, "PUT", "/ncn/ncn-w001/boot-parameters", "{"+image+"}"),
-			srv.sendAndWait(t, "POST", "/jobs", ncnRequest(`{"op": "boot-parameters", "hosts": ["ncn-w002"], `+image+"}")),
+			srv.sendAndWait(t, "POST", "/jobs", setImage),
 			srv.sendAndWait(t, "POST", "/jobs", ncnRequest(`{"op": "rebuild", "hosts": ["ncn-w003"], "role": "any"}`)),
 		}
 		for _, status := range jobs {
@@ -356,7 +364,8 @@ func TestReaderDoesNotSeeTheServersGlobalData(t *testing.T) {
 				for _, r := range c.Routes {
 					for _, id := range []string{status.ID, status.Hosts[0].Run} {
 						path := "/lifecycle" + pathValue.ReplaceAllString(r.Path, id)
-						assert.NotContains(t, srv.sendRequest(api.Read, r.Method, path, "").Body.String(), "canary", r.ID)
+						reply := srv.sendRequest(api.Read, r.Method, path, "")
+						assert.NotContains(t, reply.Body.String(), "canary", r.ID)
 					}
 				}
 			}
