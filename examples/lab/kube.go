@@ -45,7 +45,8 @@ func (r *eventRecorder) recordKubeRequest(e fakekube.Event) {
 	if e.Verb != "get" && e.Verb != "watch" && e.Body != "" {
 		detail.Body = rawOrQuotedJSON(e.Body)
 	}
-	r.recordEvent(Event{Source: Kubernetes, Node: r.nodeOfKubeRequest(e), What: e.Verb + " " + e.Resource, HTTP: detail})
+	node := r.nodeOfKubeRequest(e)
+	r.recordEvent(Event{Source: Kubernetes, Node: node, What: e.Verb + " " + e.Resource, HTTP: detail})
 }
 
 // nodeOfKubeRequest returns the node that a request names, or the node of the pod that a request

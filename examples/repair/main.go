@@ -53,6 +53,7 @@ func newRepairHandler(nodes lifecycle.Inventory, api kube.API, bmcs power.Contro
 			}
 		})
 	}
+
 	serve(http.MethodPut, func(ctx context.Context, node string, bmc power.BMC) error {
 		if err := kube.Drain(ctx, api, node, kube.WithPolicy(kube.Policy{EmptyDir: true})); err != nil {
 			return err
