@@ -35,12 +35,14 @@ func (s *shell) replay(e exchange) {
 		s.enter(e.command)
 		return
 	}
+
 	answer := ""
 	if found := prompt.FindStringSubmatch(e.output); found != nil {
 		answer = found[1]
 	}
 
 	screen, err := s.runOnTerminal(s.substitute(e.command), answer)
+
 	showsFailure := regexp.MustCompile(`(?m)^(Error:|Job .* deferred)`).MatchString(e.output)
 	require.Equal(s.t, showsFailure, err != nil, "$ %s\n%s\nended with: %v", e.command, screen, err)
 	require.True(s.t, matchesOutput(s.substitute(e.output), screen),
@@ -69,6 +71,7 @@ func (s *shell) runOnTerminal(command, answer string) (screen string, err error)
 			fmt.Fprintln(terminal, answer)
 		}
 	}
+
 	// The rows are rendered wider than the terminal, so that a long command stays in one piece.
 	return strings.Join(termtest.Render(string(output), 100*width), "\n"), cmd.Wait()
 }
@@ -84,6 +87,7 @@ func matchesOutput(shown, actual string) bool {
 		text = strings.Join(strings.Fields(volatile.ReplaceAllString(text, "#")), "")
 		return strings.ReplaceAll(text, "✓Cleanup#", "") // this phase is shown only if it is slow
 	}
+
 	var parts []string
 	for part := range strings.SplitSeq(shown, "...") {
 		parts = append(parts, regexp.QuoteMeta(normalize(part)))
@@ -93,12 +97,20 @@ func matchesOutput(shown, actual string) bool {
 
 func TestDocsOutputComparison(t *testing.T) {
 	const actual = "Rebooting worker1 (job 20261230t065119-4cebd967)\n  ✓ Drain  <1s\n  ✓ Boot   1m2s"
-	for shown, want := range map[string]bool{
-		"Rebooting worker1 (job 20260101t000000-1a2b3c4d)\n✓ Drain 2s\n✓ Boot 5s": true,
-		"Rebooting worker1 ...\n✓ Boot 5s":                                        true,
-		"Rebooting worker2 ...":                                                   false,
-		"...\n✓ Drain 2s":                                                         false,
-	} {
-		require.Equal(t, want, matchesOutput(shown, actual), shown)
+	tests := map[string]struct {
+		shown   string
+		matches bool
+	}{
+		"other ID and durations": {
+			shown: "Rebooting worker1 (job 20260101t000000-1a2b3c4d)\n✓ Drain 2s\n✓ Boot 5s", matches: true,
+		},
+		"ellipsis":          {shown: "Rebooting worker1 ...\n✓ Boot 5s", matches: true},
+		"other node":        {shown: "Rebooting worker2 ..."},
+		"missing last line": {shown: "...\n✓ Drain 2s"},
+	}
+	for name, tt := range tests {
+		require.Equal(t, tt.matches, matchesOutput(tt.shown, actual))
+		t.Run(name, func(t *testing.T) {
+		})
 	}
 }

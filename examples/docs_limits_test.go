@@ -40,6 +40,7 @@ func hasTest(t *testing.T, dir, name string) bool {
 	t.Helper()
 	paths, err := filepath.Glob(filepath.Join("..", dir, "*_test.go"))
 	require.NoError(t, err)
+
 	for _, path := range paths {
 		source, err := os.ReadFile(path)
 		require.NoError(t, err)

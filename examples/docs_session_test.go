@@ -20,10 +20,12 @@ func (s *shell) runSession(p page) {
 	if !isInstalled("curl") || !isInstalled("jq") {
 		s.t.Skip("curl or jq is not installed")
 	}
+
 	ctx, cancel := context.WithTimeout(s.t.Context(), commandTimeout)
 	defer cancel()
 	out, err := s.newCommand(ctx, s.substitute(script)).CombinedOutput()
 	require.NoError(s.t, err, "%s", out)
+
 	rest := string(out)
 	for _, want := range regexp.MustCompile(`.*#> (.*)`).FindAllStringSubmatch(script, -1) {
 		var line string

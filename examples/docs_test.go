@@ -10,9 +10,7 @@ package examples_test
 //	```go NAME...      the block must equal these declarations of package guides
 
 import (
-	"bytes"
 	"cmp"
-	"context"
 	"flag"
 	"go/ast"
 	"go/parser"
@@ -22,10 +20,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
-	"sync"
-	"syscall"
 	"testing"
 	"time"
 
@@ -110,6 +105,7 @@ func TestDocsAnchorsResolve(t *testing.T) {
 	punctuation := regexp.MustCompile(`[^\pL\d_ -]`)
 	link := regexp.MustCompile(`\]\(([^):#]+\.md)?#([^)]*)\)`)
 	pages := readPages(t)
+
 	exists := map[string]bool{}
 	for _, p := range pages {
 		for _, found := range heading.FindAllStringSubmatch(fencedBlock.ReplaceAllString(p.text, ""), -1) {
@@ -117,6 +113,7 @@ func TestDocsAnchorsResolve(t *testing.T) {
 			exists[p.path+"#"+strings.ReplaceAll(title, " ", "-")] = true
 		}
 	}
+
 	for _, p := range pages {
 		for _, found := range link.FindAllStringSubmatch(p.text, -1) {
 			target := p.path
@@ -148,12 +145,14 @@ func readDeclarations(t *testing.T) map[string]string {
 	t.Helper()
 	paths, err := filepath.Glob("guides/*.go")
 	require.NoError(t, err)
+
 	sources := map[string]string{}
 	for _, path := range paths {
 		text, err := os.ReadFile(path)
 		require.NoError(t, err)
 		file, err := parser.ParseFile(token.NewFileSet(), path, text, parser.SkipObjectResolution)
 		require.NoError(t, err)
+
 		for _, decl := range file.Decls {
 			source := string(text[decl.Pos()-file.FileStart:decl.End()-file.FileStart]) + "\n"
 			switch decl := decl.(type) {
@@ -194,18 +193,21 @@ func TestDocsShowCompiledCode(t *testing.T) {
 				continue
 			}
 			require.NotEmpty(t, info[1:], "%s: name the declarations of package guides after ```go", p.path)
+
 			var want []string
 			for _, name := range info[1:] {
 				require.NotEmpty(t, sources[name], "%s: package guides does not declare %s", p.path, name)
 				want = append(want, sources[name])
 			}
 			code := strings.Join(want, "\n")
+
 			updated = strings.ReplaceAll(updated, block[0], "```"+block[1]+"\n"+code+"```")
 			if !*update {
 				require.Equal(t, listTokens(code), listTokens(block[2]),
 					"%s: %s differs from package guides; run this test with -update", p.path, block[1])
 			}
 		}
+
 		if *update && updated != p.text {
 			require.NoError(t, os.WriteFile(p.path, []byte(updated), 0o600))
 		}
@@ -216,7 +218,8 @@ func TestDocsShowCompiledCode(t *testing.T) {
 func TestDocsCommandsRun(t *testing.T) {
 	level.SkipIfQuick(t, "builds the programs in a copy of the checkout")
 
-	checkout, bin := copyCheckout(t), cmp.Or(*programs, t.TempDir())
+	checkout := copyCheckout(t)
+	bin := cmp.Or(*programs, t.TempDir())
 	newShell := func(t *testing.T) *shell {
 		t.Helper()
 		tmp := t.TempDir()
@@ -229,6 +232,7 @@ func TestDocsCommandsRun(t *testing.T) {
 	if *programs == "" {
 		newShell(t).run(installCommand)
 	}
+
 	for _, p := range withSecuredSpecification(t, readPages(t)) {
 		t.Run(strings.TrimPrefix(strings.TrimPrefix(p.path, "../"), "docs/"), func(t *testing.T) {
 			s := newShell(t)
@@ -248,6 +252,7 @@ func copyCheckout(t *testing.T) string {
 	if err != nil {
 		t.Skipf("not a git checkout: %v", err)
 	}
+
 	dir := t.TempDir()
 	for name := range strings.SplitSeq(strings.TrimSuffix(string(out), "\x00"), "\x00") {
 		text, err := os.ReadFile(filepath.Join("..", name))
@@ -261,166 +266,4 @@ func copyCheckout(t *testing.T) string {
 		require.NoError(t, os.WriteFile(filepath.Join(dir, name), text, info.Mode()))
 	}
 	return dir
-}
-
-// shell runs the commands of one page.
-type shell struct {
-	t             *testing.T
-	dir           string
-	env           []string
-	substitutions []string // pairs of text in the page and its replacement
-	stops         []func() // of the running servers, oldest first
-}
-
-func (s *shell) substitute(text string) string {
-	return strings.NewReplacer(s.substitutions...).Replace(text)
-}
-
-func (s *shell) stopServers() {
-	for _, stop := range slices.Backward(s.stops) {
-		stop()
-	}
-}
-
-// runBlock checks a fenced block whose first line is info.
-func (s *shell) runBlock(info, body string) {
-	switch info {
-	case "sh":
-		for _, command := range splitCommands(body) {
-			s.checkUsage(command)
-		}
-	case "console":
-		for _, e := range splitExchanges(body) {
-			s.checkUsage(e.command)
-		}
-	case "sh lab":
-		for _, command := range splitCommands(body) {
-			s.enter(command)
-		}
-	case "console lab":
-		for _, e := range splitExchanges(body) {
-			s.replay(e)
-		}
-	}
-}
-
-// checkUsage fails if a command line of ncnctl has an unknown command or flag.
-func (s *shell) checkUsage(command string) {
-	if args, ok := strings.CutPrefix(command, "ncnctl "); ok {
-		args = regexp.MustCompile(` (\||>|&&)|;`).Split(args, 2)[0] // nothing else may run
-		s.run("ncnctl " + args + " --help")
-	}
-}
-
-// enter runs a command as a reader would. A server keeps running until the end of the page.
-func (s *shell) enter(command string) {
-	command = s.substitute(command)
-	words := strings.Fields(command)
-	switch program := words[0]; {
-	case command == installCommand:
-	case program == "cd":
-		s.dir = words[1]
-	case program == "export":
-		s.env = append(s.env, words[1:]...)
-	case program == "lab" && strings.HasPrefix(words[1], "--"):
-		s.start(command+" --speed 300", `The lab is up`)
-	case command == "ncnctl serve":
-		s.start(command, `Ctrl-C`)
-	case strings.HasPrefix(command, "ncnctl bootsrv serve"):
-		url := s.start(command+" --listen 127.0.0.1:0", `http://127\.0\.0\.1:\d+\s`)
-		s.substitutions = append(s.substitutions, "http://127.0.0.1:8080", strings.TrimSpace(url))
-	case program == "lifecycle-server":
-		s.startRESTServer(command, words[len(words)-1])
-	case (program == "kubectl" || program == "curl") && !isInstalled(program):
-		s.t.Logf("skipped, because %s is not installed: %s", program, command)
-	default:
-		s.run(command)
-	}
-}
-
-// startRESTServer moves the listeners in the server's file to free ports, and starts the server.
-func (s *shell) startRESTServer(command, file string) {
-	if !filepath.IsAbs(file) {
-		file = filepath.Join(s.dir, file)
-	}
-	config, err := os.ReadFile(file)
-	require.NoError(s.t, err)
-	fixed := regexp.MustCompile(`127\.0\.0\.1:808[01]\b`)
-	addresses := fixed.FindAllString(string(config), -1)
-	require.NoError(s.t, os.WriteFile(file, fixed.ReplaceAll(config, []byte("127.0.0.1:0")), 0o600))
-	const serving = `"msg":"serving","url":"http://([^"]+)"(?s:.*?)`
-	log := s.start(command, strings.Repeat(serving, len(addresses)))
-	for i, found := range regexp.MustCompile(serving).FindAllStringSubmatch(log, -1) {
-		s.substitutions = append(s.substitutions, addresses[i], found[1])
-	}
-}
-
-func isInstalled(program string) bool {
-	_, err := exec.LookPath(program)
-	return err == nil
-}
-
-func (s *shell) newCommand(ctx context.Context, command string) *exec.Cmd {
-	cmd := exec.CommandContext(ctx, "bash", "-c", command)
-	cmd.Dir, cmd.Env = s.dir, s.env
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // a signal must reach the program that "go run" starts
-	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
-	cmd.WaitDelay = 10 * time.Second
-	return cmd
-}
-
-var confirmationHint = regexp.MustCompile(`\nNext, run:\n.*( --confirm \S+)\n`)
-
-// run runs a command to its end. A command that asks for confirmation is repeated with the
-// response.
-func (s *shell) run(command string) {
-	ctx, cancel := context.WithTimeout(s.t.Context(), commandTimeout)
-	defer cancel()
-	began := time.Now()
-	out, err := s.newCommand(ctx, command).CombinedOutput()
-	if hint := confirmationHint.FindSubmatch(out); err != nil && hint != nil {
-		out, err = s.newCommand(ctx, command+string(hint[1])).CombinedOutput()
-	}
-	require.NoError(s.t, err, "%s\n%s", command, out)
-	s.t.Logf("%5.1fs %s", time.Since(began).Seconds(), command)
-}
-
-// start starts a server, and waits until its output matches readyPattern.
-func (s *shell) start(command, readyPattern string) (match string) {
-	cmd, out, ready := s.newCommand(s.t.Context(), command), &syncBuffer{}, regexp.MustCompile(readyPattern)
-	cmd.Stdout, cmd.Stderr = out, out
-	require.NoError(s.t, cmd.Start())
-	ended := make(chan error, 1)
-	go func() { ended <- cmd.Wait() }()
-	for end := time.Now().Add(commandTimeout); !ready.MatchString(out.String()); time.Sleep(20 * time.Millisecond) {
-		select {
-		case err := <-ended:
-			require.Fail(s.t, "the server exited", "%s: %v\n%s", command, err, out)
-		default:
-		}
-		require.True(s.t, time.Now().Before(end), "%s\n%s", command, out)
-	}
-	s.stops = append(s.stops, func() {
-		require.NoError(s.t, syscall.Kill(-cmd.Process.Pid, syscall.SIGINT))
-		require.NoError(s.t, <-ended, "%s\n%s", command, out)
-	})
-	return ready.FindString(out.String())
-}
-
-// syncBuffer collects the output of a running program.
-type syncBuffer struct {
-	mu   sync.Mutex
-	text bytes.Buffer
-}
-
-func (b *syncBuffer) Write(p []byte) (int, error) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.text.Write(p)
-}
-
-func (b *syncBuffer) String() string {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.text.String()
 }

@@ -32,6 +32,7 @@ func TestDocsSendNoOperatorToGoDoc(t *testing.T) {
 			pages = append(pages, page{path, string(text)})
 		}
 	}
+
 	goDoc := regexp.MustCompile(`\b(go\s*doc|pkg\.go\.dev|[sS]ee package)\b.*`)
 	for _, p := range pages {
 		assert.Empty(t, goDoc.FindAllString(p.text, -1), "%s: put the facts into the guide", p.path)
@@ -49,6 +50,7 @@ func TestDocsUseStandardTerms(t *testing.T) {
 		`also if`:           "even if",
 		`folders?`:          "directory",
 	}
+
 	for pattern, standard := range standardTerms {
 		banned := regexp.MustCompile(`(?i)\b(` + pattern + `)\b`)
 		for _, p := range readPages(t) {

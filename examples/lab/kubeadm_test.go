@@ -81,7 +81,11 @@ func TestKubeadmLabInjectsFaults(t *testing.T) {
 		step       string
 	}{
 		"installer": {body: `{"node":"worker1","fault":"fails"}`, generation: 1, step: "install"},
-		"fault":     {body: `{"op":"exec","name":"kubeadm.join","kind":"fail","error":"denied"}`, generation: 2, step: "kubeadm-join"},
+		"fault": {
+			body:       `{"op":"exec","name":"kubeadm.join","kind":"fail","error":"denied"}`,
+			generation: 2,
+			step:       "kubeadm-join",
+		},
 	}
 	for name, fault := range tests {
 		t.Run(name, func(t *testing.T) {

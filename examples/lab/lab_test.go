@@ -192,7 +192,9 @@ func TestFaultsRefused(t *testing.T) {
 	for fault, want := range tests {
 		t.Run(fault, func(t *testing.T) {
 			var out struct{ Error string }
-			require.Equal(t, http.StatusBadRequest, callControlAPI(t, s, http.MethodPost, "/lab/fault", fault, &out), fault)
+			status := callControlAPI(t, s, http.MethodPost, "/lab/fault", fault, &out)
+
+			require.Equal(t, http.StatusBadRequest, status)
 			require.Contains(t, out.Error, want, fault)
 		})
 	}
@@ -217,7 +219,8 @@ func TestControlPageCordonsAndUncordons(t *testing.T) {
 
 		cordon := `{"node":"ncn-w001","by":"ops"}`
 		require.Equal(t, http.StatusNoContent, callControlAPI(t, s, http.MethodPost, "/lab/cordon", cordon, nil))
-		require.Equal(t, []lifecycle.Disruption{{Host: "ncn-w001", By: "an administrator", Reason: "cordoned"}}, unavailableNodes())
+		want := []lifecycle.Disruption{{Host: "ncn-w001", By: "an administrator", Reason: "cordoned"}}
+		require.Equal(t, want, unavailableNodes())
 
 		require.Equal(t, http.StatusNoContent, callControlAPI(t, s, http.MethodDelete, "/lab/cordon", cordon, nil))
 		require.Empty(t, unavailableNodes())

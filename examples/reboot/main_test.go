@@ -20,7 +20,9 @@ func TestReboot(t *testing.T) {
 		workers = append(workers, name)
 		boots[name] = l.Cluster().Machine(name).BootID()
 	}
+
 	require.NoError(t, runOrResumeRebootJob(t.Context(), l.SiteFile(), workers))
+
 	for name, boot := range boots {
 		require.NotEqual(t, boot, l.Cluster().Machine(name).BootID(), name)
 	}

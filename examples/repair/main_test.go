@@ -14,32 +14,41 @@ import (
 
 func TestNodeWithAQuorumIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Masters: 3, Workers: 2, Storage: 3})
-		h := newRepairHandler(w, w.Kube(), w.Power())
+		cluster := fakes.NewCluster(t, fakes.Layout{Masters: 3, Workers: 2, Storage: 3})
+		handler := newRepairHandler(cluster, cluster.Kube(), cluster.Power())
+
 		for _, node := range []string{"ncn-m002", "ncn-s002"} {
 			reply := httptest.NewRecorder()
-			h.ServeHTTP(reply, httptest.NewRequest(http.MethodPut, "/repair/"+node, nil))
+			handler.ServeHTTP(reply, httptest.NewRequest(http.MethodPut, "/repair/"+node, nil))
+
 			require.Equal(t, 400, reply.Code, reply.Body)
-			require.True(t, w.Machine(node).IsUp())
+			require.True(t, cluster.Machine(node).IsUp())
 		}
 	})
 }
 
 func TestRepair(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fakes.NewCluster(t, fakes.Layout{Workers: 2})
-		h := newRepairHandler(w, w.Kube(), w.Power())
-		for _, c := range []struct {
+		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 2})
+		handler := newRepairHandler(cluster, cluster.Kube(), cluster.Power())
+		steps := []struct {
 			method, node string
 			code         int
-			up           bool
-		}{{"PUT", "ncn-w001", 200, false}, {"DELETE", "ncn-w001", 200, true}, {"PUT", "ncn-w009", 404, true}} {
+			up           bool // whether ncn-w001 is in service afterwards
+		}{
+			{method: "PUT", node: "ncn-w001", code: 200, up: false},
+			{method: "DELETE", node: "ncn-w001", code: 200, up: true},
+			{method: "PUT", node: "ncn-w009", code: 404, up: true},
+		}
+
+		for _, step := range steps {
 			reply := httptest.NewRecorder()
-			h.ServeHTTP(reply, httptest.NewRequest(c.method, "/repair/"+c.node, nil))
-			require.Equal(t, c.code, reply.Code, reply.Body)
-			require.Equal(t, c.up, w.Machine("ncn-w001").IsUp())
-			node, _ := w.Kubernetes().Node("ncn-w001")
-			require.Equal(t, !c.up, node.Unschedulable)
+			handler.ServeHTTP(reply, httptest.NewRequest(step.method, "/repair/"+step.node, nil))
+
+			require.Equal(t, step.code, reply.Code, reply.Body)
+			require.Equal(t, step.up, cluster.Machine("ncn-w001").IsUp())
+			node, _ := cluster.Kubernetes().Node("ncn-w001")
+			require.Equal(t, !step.up, node.Unschedulable)
 			time.Sleep(time.Hour) // the technician works
 		}
 	})
@@ -47,7 +56,8 @@ func TestRepair(t *testing.T) {
 
 func TestRepairRefusesAStandaloneHost(t *testing.T) {
 	cluster := fakes.NewCluster(t, fakes.Layout{Standalone: 1})
-	s, reply := cluster.Site(), httptest.NewRecorder()
+	s := cluster.Site()
+	reply := httptest.NewRecorder()
 	handler := newRepairHandler(s.Inventory, s.Kube, s.Power)
 
 	handler.ServeHTTP(reply, httptest.NewRequest(http.MethodPut, "/repair/host1", nil))

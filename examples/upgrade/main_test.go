@@ -46,6 +46,7 @@ func newHardware(t *testing.T) *hardware { return addFirmware(fakes.NewCluster(t
 
 func addFirmware(cluster *fakes.Cluster) *hardware {
 	h := &hardware{Cluster: cluster, flashes: map[string]int{}, stagedAt: map[string]string{}}
+
 	h.HandleCommand("action.firmware", func(m *fakes.Machine, _ []string, _ io.Reader, _, _ io.Writer) error {
 		h.mu.Lock()
 		defer h.mu.Unlock()
@@ -54,6 +55,7 @@ func addFirmware(cluster *fakes.Cluster) *hardware {
 		m.Reboot()
 		return nil
 	})
+
 	h.HandleCommand("action.firmware.check", func(m *fakes.Machine, args []string, _ io.Reader, _, _ io.Writer) error {
 		h.mu.Lock()
 		defer h.mu.Unlock()
@@ -63,6 +65,7 @@ func addFirmware(cluster *fakes.Cluster) *hardware {
 		}
 		return nil
 	})
+
 	h.HandleCommand("sensors", func(_ *fakes.Machine, _ []string, _ io.Reader, stdout, _ io.Writer) error {
 		fan := "ok"
 		if h.isFanBroken.Load() {
@@ -89,12 +92,14 @@ func (h *hardware) requireUpgradedOnce(t *testing.T) {
 	require.Empty(t, h.Check())
 }
 
-// upgradeAndDie runs the program, and kills it at a point: before or after a record of the journal,
-// or a change of the cluster. The result reports whether the program got that far.
+// upgradeAndDie runs the program, and kills it at the given point. There is a point before and
+// after each journal record and each change to the cluster. It reports whether the point was
+// reached.
 func (h *hardware) upgradeAndDie(t *testing.T, point int64) (isKilled bool) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	process := h.Journal().Process("first")
+
 	var passed atomic.Int64
 	pass := func() error {
 		if passed.Add(1) < point {
@@ -130,11 +135,13 @@ func TestEachNodeIsFlashedOnceAcrossKills(t *testing.T) {
 	point := int64(1)
 	for isKilled := true; isKilled; point += stride {
 		synctest.Test(t, func(t *testing.T) {
-			h := newHardware(t)
-			isKilled = h.upgradeAndDie(t, point)
-			err := upgrade(t.Context(), newJobService(h.Site()), jobID, version, nodes)
+			cluster := newHardware(t)
+			isKilled = cluster.upgradeAndDie(t, point)
+
+			err := upgrade(t.Context(), newJobService(cluster.Site()), jobID, version, nodes)
+
 			require.NoError(t, err, "killed at point %d", point)
-			h.requireUpgradedOnce(t)
+			cluster.requireUpgradedOnce(t)
 		})
 	}
 	require.Greater(t, point, int64(100), "too few points were found")
@@ -142,40 +149,44 @@ func TestEachNodeIsFlashedOnceAcrossKills(t *testing.T) {
 
 func TestFailedCheckKeepsTheCordonAndHaltsTheJob(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := newHardware(t)
-		jobs := newJobService(h.Site())
-		h.isFanBroken.Store(true)
+		cluster := newHardware(t)
+		jobs := newJobService(cluster.Site())
+		cluster.isFanBroken.Store(true)
+
 		err := upgrade(t.Context(), jobs, jobID, version, nodes)
+
 		require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(err), err)
 		require.ErrorContains(t, err, "fan critical")
-		require.True(t, h.isCordoned("ncn-w001"))
-		require.False(t, h.isCordoned("ncn-w002"))
-		require.Equal(t, map[string]int{"ncn-w001": 1}, h.flashes)
+		require.True(t, cluster.isCordoned("ncn-w001"))
+		require.False(t, cluster.isCordoned("ncn-w002"))
+		require.Equal(t, map[string]int{"ncn-w001": 1}, cluster.flashes)
 
 		require.Error(t, upgrade(t.Context(), jobs, jobID, version, nodes), "the fan is still broken")
-		require.True(t, h.isCordoned("ncn-w001"))
+		require.True(t, cluster.isCordoned("ncn-w001"))
 
-		h.isFanBroken.Store(false)
+		cluster.isFanBroken.Store(false)
 		require.ErrorIs(t, upgrade(t.Context(), jobs, jobID, "2.2", nodes), lifecycle.Conflict)
 		require.NoError(t, upgrade(t.Context(), jobs, jobID, version, nodes))
-		h.requireUpgradedOnce(t)
+		cluster.requireUpgradedOnce(t)
 	})
 }
 
 func TestNodesWithTheVersionAreLeftAlone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := newHardware(t)
-		jobs := newJobService(h.Site())
+		cluster := newHardware(t)
+		jobs := newJobService(cluster.Site())
 		require.NoError(t, upgrade(t.Context(), jobs, jobID, version, nodes))
-		changes := len(h.Calls())
+		changes := len(cluster.Calls())
+
 		require.NoError(t, upgrade(t.Context(), jobs, "another-job", version, nodes))
-		require.Len(t, h.Calls(), changes)
+
+		require.Len(t, cluster.Calls(), changes)
 	})
 }
 
 // Both variants flash every node and report success, but they reboot nodes that still run pods.
 func TestFakesCatchAnUnsafeVariant(t *testing.T) {
-	for name, unsafeUpgrade := range map[string]func(context.Context, *ncn.Site) error{
+	tests := map[string]func(context.Context, *ncn.Site) error{
 		"the action runs before the drain": func(ctx context.Context, s *ncn.Site) error {
 			early := flash
 			early.Phase = ncn.BeforeDisruption
@@ -191,14 +202,15 @@ func TestFakesCatchAnUnsafeVariant(t *testing.T) {
 			}
 			return nil
 		},
-	} {
+	}
+	for name, unsafeUpgrade := range tests {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				h := addFirmware(fakes.New(layout)) // unlike NewCluster, New leaves the verdict to the test
+				cluster := addFirmware(fakes.New(layout)) // unlike NewCluster, New leaves the verdict to the test
 
-				require.NoError(t, unsafeUpgrade(t.Context(), h.Site()))
+				require.NoError(t, unsafeUpgrade(t.Context(), cluster.Site()))
 
-				violations := h.Check()
+				violations := cluster.Check()
 				require.NotEmpty(t, violations)
 				require.Equal(t, "I15", violations[0].Invariant, violations)
 			})
@@ -225,6 +237,7 @@ func TestNcnctlRefusesToContinueTheJob(t *testing.T) {
 	ncnctl := filepath.Join(t.TempDir(), "ncnctl")
 	out, err := exec.CommandContext(ctx, "go", "build", "-o", ncnctl, "../ncnctl").CombinedOutput()
 	require.NoError(t, err, "%s", out)
+
 	l, err := lab.Start(ctx, lab.Config{Dir: t.TempDir(), Workers: 5, Speed: 300})
 	require.NoError(t, err)
 	defer l.Close()
@@ -248,7 +261,8 @@ func TestNcnctlRefusesToContinueTheJob(t *testing.T) {
 
 	command := exec.CommandContext(ctx, ncnctl, "--site", l.SiteFile(), "continue", jobID)
 	out, _ = command.CombinedOutput()
-	require.Equal(t, 3, command.ProcessState.ExitCode(), "%s", out)
+	const exitRefused = 3
+	require.Equal(t, exitRefused, command.ProcessState.ExitCode(), "%s", out)
 	require.Regexp(t, `is missing the action firmware\b`, string(out))
 	after, err := jobs.Get(ctx, jobID)
 	require.NoError(t, err)
@@ -269,11 +283,11 @@ func TestNcnctlRefusesToContinueTheJob(t *testing.T) {
 
 func TestUpgradeOfStandaloneHosts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := addFirmware(fakes.NewCluster(t, fakes.Layout{Standalone: 3}))
+		cluster := addFirmware(fakes.NewCluster(t, fakes.Layout{Standalone: 3}))
 
-		err := upgrade(t.Context(), newJobService(h.Site()), jobID, version, []string{"host1", "host2", "host3"})
+		err := upgrade(t.Context(), newJobService(cluster.Site()), jobID, version, []string{"host1", "host2", "host3"})
 
 		require.NoError(t, err)
-		require.Equal(t, map[string]int{"host1": 1, "host2": 1, "host3": 1}, h.flashes)
+		require.Equal(t, map[string]int{"host1": 1, "host2": 1, "host3": 1}, cluster.flashes)
 	})
 }
