@@ -96,7 +96,8 @@ func (w workstation) readLogin() site.SSH {
 	return site.SSH{User: s.User, Sudo: s.Sudo, Agent: s.Agent, Key: shorten(s.Key), Config: shorten(s.Config)}
 }
 
-// Every user of the lab's nodes has root's privileges. `make kubelets` covers sudo.
+// Every user of the lab's nodes has root's privileges. `make -C internal/test kubelets` covers
+// sudo.
 func TestInitRecordsTheLoginThatWorks(t *testing.T) {
 	me := osUser()
 	tests := map[string]struct {

@@ -21,7 +21,11 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-var stormNodes = flag.Int("storm.nodes", 20, "nodes that ask at once in TestStorm; make bench uses 500")
+var stormNodes = flag.Int(
+	"storm.nodes",
+	20,
+	"nodes that ask at once in TestStorm; make -C internal/test bench uses 500",
+)
 
 // TestStorm sends each request from all nodes at once, over new connections, to a controller that
 // has seen none of the orders. Each run has 31 steps, and waits in the middle one.

@@ -7,8 +7,8 @@
 //
 // A seed fixes the callers and the faults, but not the order of goroutines within one instant.
 //
-//	make crowds SEEDS=1000
-//	make crowds SEED=17     # prints the log of one crowd
+//	make -C internal/test concurrent-callers SEEDS=1000
+//	make -C internal/test concurrent-callers SEED=17     # prints the log of one crowd
 //
 // The package is in this module because it needs the server.
 package crowdtest

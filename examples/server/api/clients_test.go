@@ -284,7 +284,7 @@ func setUpPageStages(t *testing.T) (embeddedServer, stages) {
 	}
 }
 
-// `make page` shows an upgrade of the lab, and a signal ends all that it has started.
+// `make demo-web` shows an upgrade of the lab, and a signal ends all that it has started.
 func TestOneCommandOpensThePageOnTheLab(t *testing.T) {
 	work := newWorkspace(t)
 	work.addChromium(t)

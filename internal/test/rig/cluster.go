@@ -47,8 +47,8 @@ func ImpatientSite(cluster *fakes.Cluster) *ncn.Site {
 	return site
 }
 
-// RepairsOf returns the problems that [ncn.Site.NodeStates] reports for a node.
-func RepairsOf(t *testing.T, site *ncn.Site, host string) []ncn.Problem {
+// ProblemsOf returns the problems that [ncn.Site.NodeStates] reports for a node.
+func ProblemsOf(t *testing.T, site *ncn.Site, host string) []ncn.Problem {
 	t.Helper()
 	states, err := site.NodeStates(t.Context(), host)
 	require.NoError(t, err)
@@ -73,9 +73,9 @@ func PlainSite(cluster *fakes.Cluster) *ncn.Site {
 	return &ncn.Site{Inventory: cluster, Exec: cluster.Exec(), Kube: cluster.Kube(), Journal: cluster.Journal()}
 }
 
-// ReadFile returns the contents of a file on ncn-w001.
-func ReadFile(t *testing.T, cluster *fakes.Cluster, name string) string {
-	data, err := cluster.Machine("ncn-w001").ReadFile(name)
+// ReadFile returns the contents of a file on a node.
+func ReadFile(t *testing.T, cluster *fakes.Cluster, node, name string) string {
+	data, err := cluster.Machine(node).ReadFile(name)
 	require.NoError(t, err)
 	return string(data)
 }

@@ -38,9 +38,9 @@ func ConsentToLosses(node string, losses ...string) map[string]ncn.Consent {
 // DestroyOSDs accepts the loss of a storage node's OSDs.
 func DestroyOSDs() ncn.Option { return ncn.Accept(ncn.LossOSDs, Reason) }
 
-// DataDiskOf returns the loss ID of a kubeadm machine's data disk, which an installer such as
+// DataDiskLossID returns the loss ID of a kubeadm machine's data disk, which an installer such as
 // [FlagInstaller] might erase.
-func DataDiskOf(m *fakes.Machine) string { return "disk:wwn-" + m.BlockDevice("/dev/sdb").WWN }
+func DataDiskLossID(m *fakes.Machine) string { return "disk:wwn-" + m.BlockDevice("/dev/sdb").WWN }
 
 // RequireConsentError requires a ConsentError that asks at least for these decisions:
 // "unreachable", "backup", "disks", or IDs of losses.

@@ -124,5 +124,5 @@ func RoleByName(node string) lifecycle.Role {
 	return map[byte]lifecycle.Role{'w': ncn.Worker, 'm': ncn.Master, 's': ncn.Storage}[node[len("ncn-")]]
 }
 
-// NeighbourOf returns the third node of a role, given the second: ncn-w003 for ncn-w002.
-func NeighbourOf(node string) string { return strings.Replace(node, "2", "3", 1) }
+// PeerOf returns the third node of a role, given the second: ncn-w003 for ncn-w002.
+func PeerOf(node string) string { return strings.Replace(node, "2", "3", 1) }

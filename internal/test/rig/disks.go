@@ -14,11 +14,6 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// ChangeDisks returns a function that changes the disks of ncn-w001, for [PlanAndRunRebuild].
-func ChangeDisks(c *fakes.Cluster, change func([]*blockdev.Device) []*blockdev.Device) func() {
-	return func() { c.Machine("ncn-w001").ChangeDisks(change) }
-}
-
 // AppendExtraDisk adds a blank 1 TiB disk, /dev/sdd.
 func AppendExtraDisk(disks []*blockdev.Device) []*blockdev.Device {
 	return append(disks, &blockdev.Device{
@@ -26,19 +21,18 @@ func AppendExtraDisk(disks []*blockdev.Device) []*blockdev.Device {
 	})
 }
 
-// ListOSDs returns the signatures on the two OSD disks of ncn-s001.
-func ListOSDs(cluster *fakes.Cluster) []string {
-	m := cluster.Machine("ncn-s001")
+// OSDSignatures returns the signatures on the two OSD disks of a storage node.
+func OSDSignatures(m *fakes.Machine) []string {
 	return []string{
 		fakeaccess.MachineOf(m).ProbeSignature("/dev/sdg"),
 		fakeaccess.MachineOf(m).ProbeSignature("/dev/sdh"),
 	}
 }
 
-// SignaturesOf returns the signature on each block device of ncn-w001, by device name.
-func SignaturesOf(cluster *fakes.Cluster) map[string]string {
+// SignaturesOf returns the signature on each block device of a node, by device name.
+func SignaturesOf(cluster *fakes.Cluster, node string) map[string]string {
 	all := map[string]string{}
-	for _, d := range fakeaccess.MachineOf(cluster.Machine("ncn-w001")).ListDevices("") {
+	for _, d := range fakeaccess.MachineOf(cluster.Machine(node)).ListDevices("") {
 		all[d.Name] = d.Signature
 	}
 	return all
@@ -82,7 +76,7 @@ func AddVolumeWithTable(t testing.TB, m *fakes.Machine, name, dir string) {
 	WriteTable(t, m, dir, "rows")
 }
 
-// BackUpOnAllNodes sets the backup paths of workers and masters. It does not take a backup.
-func BackUpOnAllNodes(site *ncn.Site, paths ...string) {
+// SetBackupPaths sets the backup paths of workers and masters. It does not take a backup.
+func SetBackupPaths(site *ncn.Site, paths ...string) {
 	site.BackupPaths = map[lifecycle.Role][]string{ncn.Worker: paths, ncn.Master: paths}
 }

@@ -21,8 +21,8 @@ func PairOfEachRole() map[string]string {
 	return map[string]string{"worker1": "worker2", "master2": "master3", "ncn-s002": "ncn-s003"}
 }
 
-// Elsewhere returns the site as seen by another program that has its own journal.
-func (f *Fixture) Elsewhere() *ncn.Site {
+// SiteWithOtherJournal returns the site as seen by another program that has its own journal.
+func (f *Fixture) SiteWithOtherJournal() *ncn.Site {
 	site := *f.Site
 	site.Journal, site.Observer = f.NewJournal(), nil
 	return &site
@@ -80,8 +80,8 @@ func (f *Fixture) TakesPods(name string) bool {
 	return isReady && !node.Unschedulable && len(node.Taints) == 0
 }
 
-// Disruptions returns the cluster's maintenance locks.
-func (f *Fixture) Disruptions() []ncn.MaintenanceLock {
+// MaintenanceLocks returns the cluster's maintenance locks.
+func (f *Fixture) MaintenanceLocks() []ncn.MaintenanceLock {
 	locks, err := f.Cluster.Site().MaintenanceLocks(f.T.Context())
 	require.NoError(f.T, err)
 	return locks

@@ -51,20 +51,20 @@ func (i *FlagInstaller) Status(ctx context.Context, n lifecycle.Node) (ncn.Insta
 	return ncn.InstallStatus{Next: next}, err
 }
 
-// OwnWork is a [ncn.Work] made of functions. OnPlan may be nil.
-type OwnWork struct {
+// CustomWork is a [ncn.Work] made of functions. OnPlan may be nil.
+type CustomWork struct {
 	OnPlan  func(ncn.Task) (json.RawMessage, error)
 	OnSteps func(ncn.Task, json.RawMessage) (steps, final []lifecycle.Step)
 }
 
-func (w OwnWork) Plan(_ context.Context, task ncn.Task) (json.RawMessage, error) {
+func (w CustomWork) Plan(_ context.Context, task ncn.Task) (json.RawMessage, error) {
 	if w.OnPlan == nil {
 		return nil, nil
 	}
 	return w.OnPlan(task)
 }
 
-func (w OwnWork) Steps(task ncn.Task, facts json.RawMessage) (steps, final []lifecycle.Step) {
+func (w CustomWork) Steps(task ncn.Task, facts json.RawMessage) (steps, final []lifecycle.Step) {
 	return w.OnSteps(task, facts)
 }
 
@@ -151,9 +151,9 @@ func (c SwappedBMCs) SetBoot(ctx context.Context, _ power.BMC, b power.Boot) err
 
 func (SwappedBMCs) SystemUUID(context.Context, power.BMC) (string, error) { return "", nil }
 
-// OwnFixedSteps returns work for an action that always consists of the given steps.
-func OwnFixedSteps(steps []lifecycle.Step, final ...lifecycle.Step) OwnWork {
-	return OwnWork{OnSteps: func(ncn.Task, json.RawMessage) (_, _ []lifecycle.Step) { return steps, final }}
+// FixedSteps returns work for an action that always consists of the given steps.
+func FixedSteps(steps []lifecycle.Step, final ...lifecycle.Step) CustomWork {
+	return CustomWork{OnSteps: func(ncn.Task, json.RawMessage) (_, _ []lifecycle.Step) { return steps, final }}
 }
 
 // AlwaysAction returns an action that runs without being requested.

@@ -40,8 +40,8 @@ func newFixture(t *testing.T, cluster *fakes.Cluster, hasCSM bool) *Fixture {
 // SmallestCSM returns a CSM layout with three nodes of each role.
 func SmallestCSM() fakes.Layout { return fakes.Layout{Masters: 3, Workers: 3, Storage: 3} }
 
-// PlainLayout returns a kubeadm layout with three masters and three workers.
-func PlainLayout() fakes.Layout { return fakes.Layout{Kubeadm: true, Masters: 3, Workers: 3} }
+// KubeadmLayout returns a kubeadm layout with three masters and three workers.
+func KubeadmLayout() fakes.Layout { return fakes.Layout{Kubeadm: true, Masters: 3, Workers: 3} }
 
 // LayoutWith returns a layout that has the named node: standalone for "host1", CSM for "ncn-w001",
 // and kubeadm for "worker1".
@@ -52,7 +52,7 @@ func LayoutWith(node string) fakes.Layout {
 	if strings.HasPrefix(node, "ncn-") {
 		return SmallestCSM()
 	}
-	return PlainLayout()
+	return KubeadmLayout()
 }
 
 // Jobs returns a new job service for the site.
@@ -105,8 +105,8 @@ func (f *Fixture) RunAll(node string, ops ...ncn.Op) {
 	}
 }
 
-// FlowOf returns the sequence of separate operations that rebuilds a CSM node.
-func (f *Fixture) FlowOf(node string) []ncn.Op {
+// RebuildOperations returns the sequence of separate operations that rebuilds a CSM node.
+func (f *Fixture) RebuildOperations(node string) []ncn.Op {
 	middle := []ncn.Op{
 		ncn.OpBackup,
 		ncn.OpWipe,
@@ -177,9 +177,9 @@ func (f *Fixture) AddEtcdOnDistinctNodes() {
 	})
 }
 
-// RequireReboot makes every node report that it needs a reboot, and makes f.Spec depend on that
-// condition. It asserts nothing.
-func (f *Fixture) RequireReboot() {
+// MarkRebootRequired makes every node report that it needs a reboot, and makes f.Spec depend on
+// that condition. It asserts nothing.
+func (f *Fixture) MarkRebootRequired() {
 	f.Site.Conditions = []ncn.Condition{{Name: "always", Script: "true"}}
 	f.HandleCommand(
 		"condition.always",

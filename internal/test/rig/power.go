@@ -31,5 +31,6 @@ func BMCOfNode(cluster *fakes.Cluster, node string) power.BMC {
 	return power.BMC{Host: cluster.Machine(node).BMC()}
 }
 
-// TriedOverrides is the number of writes to the boot override before a rebuild erases the node.
-const TriedOverrides = 4
+// OverrideWritesBeforeErase is the number of writes to the boot override before a rebuild erases
+// the node.
+const OverrideWritesBeforeErase = 4

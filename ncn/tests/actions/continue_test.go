@@ -185,7 +185,7 @@ func TestStepsThatAContinuedJobRepeats(t *testing.T) {
 			p := newProgram(f)
 			temporary := p.step("temporary", lifecycle.Idempotent)
 			temporary.Temporary = true
-			p.addAction("a", tt.phase).Do = rig.OwnFixedSteps([]lifecycle.Step{
+			p.addAction("a", tt.phase).Do = rig.FixedSteps([]lifecycle.Step{
 				p.step("idempotent", lifecycle.Idempotent), p.step("one-shot", lifecycle.OneShot), temporary,
 				p.step("last", lifecycle.Idempotent),
 			})
@@ -262,7 +262,7 @@ func TestBegunActionKeepsItsFacts(t *testing.T) {
 	rig.Run(t, threeWorkers(), func(t *testing.T, f *rig.Fixture) {
 		p := newProgram(f)
 		version := "1.10"
-		p.addAction("flash", ncn.Drained).Do = rig.OwnWork{
+		p.addAction("flash", ncn.Drained).Do = rig.CustomWork{
 			OnPlan: func(ncn.Task) (json.RawMessage, error) {
 				if version == "" {
 					return nil, ncn.NotNeeded
@@ -303,7 +303,7 @@ func TestFinalSteps(t *testing.T) {
 		rig.Subtest(t, "failing: "+tt.failing, threeWorkers(), func(t *testing.T, f *rig.Fixture) {
 			p := newProgram(f)
 			for i, name := range []string{"a", "b"} {
-				p.addAction(name, []ncn.Phase{ncn.Drained, ncn.Booted}[i]).Do = rig.OwnFixedSteps(
+				p.addAction(name, []ncn.Phase{ncn.Drained, ncn.Booted}[i]).Do = rig.FixedSteps(
 					[]lifecycle.Step{p.step(name, lifecycle.Idempotent)}, p.step("undo-"+name, lifecycle.Idempotent))
 			}
 			p.addCheck("disruption", ncn.Disruption)
@@ -330,7 +330,7 @@ func TestFinalSteps(t *testing.T) {
 func TestCancelRunsFinalStepsAndKeepsTheCordon(t *testing.T) {
 	rig.Run(t, threeWorkers(), func(t *testing.T, f *rig.Fixture) {
 		p := newProgram(f)
-		p.addAction("a", ncn.Drained).Do = rig.OwnFixedSteps(
+		p.addAction("a", ncn.Drained).Do = rig.FixedSteps(
 			[]lifecycle.Step{p.step("mute", lifecycle.Idempotent)}, p.step("unmute", lifecycle.Idempotent))
 		p.submit(newSpec(ncn.OpMaintain, worker))
 		p.executeUntil(lifecycle.EventResult, "action-a/mute")
@@ -348,7 +348,7 @@ func TestContinueRunsAFinalStepThatHasFailed(t *testing.T) {
 		for _, phase := range []ncn.Phase{ncn.BeforeDisruption, ncn.Off, ncn.AfterJob} {
 			rig.Subtest(t, fmt.Sprint(op, " ", phase), threeWorkers(), func(t *testing.T, f *rig.Fixture) {
 				p := newProgram(f)
-				p.addAction("alerts", phase).Do = rig.OwnFixedSteps(
+				p.addAction("alerts", phase).Do = rig.FixedSteps(
 					[]lifecycle.Step{p.step("mute", lifecycle.Idempotent)}, p.step("unmute", lifecycle.Idempotent))
 
 				p.setFailing("unmute")

@@ -80,8 +80,8 @@ func TestBadUseOfAnActionOrCheckIsInvalid(t *testing.T) {
 
 func TestBadWorkIsRefusedBeforeAnyChange(t *testing.T) {
 	good := lifecycle.Step{ID: "s", Effect: lifecycle.Idempotent, Do: func(context.Context) error { return nil }}
-	withPlan := func(plan func(ncn.Task) (json.RawMessage, error)) rig.OwnWork {
-		return rig.OwnWork{OnPlan: plan, OnSteps: rig.OwnFixedSteps([]lifecycle.Step{good}).OnSteps}
+	withPlan := func(plan func(ncn.Task) (json.RawMessage, error)) rig.CustomWork {
+		return rig.CustomWork{OnPlan: plan, OnSteps: rig.FixedSteps([]lifecycle.Step{good}).OnSteps}
 	}
 	final := good
 	final.ID = "final"
@@ -114,20 +114,20 @@ func TestBadWorkIsRefusedBeforeAnyChange(t *testing.T) {
 			work:  ncn.Steps(func(ncn.Task) []lifecycle.Step { panic("bug") }),
 			want:  lifecycle.Internal,
 		},
-		"no steps": {phase: ncn.Booted, work: rig.OwnFixedSteps(nil), want: lifecycle.Invalid},
+		"no steps": {phase: ncn.Booted, work: rig.FixedSteps(nil), want: lifecycle.Invalid},
 		"no Do": {
 			phase: ncn.Drained,
-			work:  rig.OwnFixedSteps([]lifecycle.Step{{Effect: lifecycle.OneShot}}),
+			work:  rig.FixedSteps([]lifecycle.Step{{Effect: lifecycle.OneShot}}),
 			want:  lifecycle.Invalid,
 		},
 		"duplicate ID": {
 			phase: ncn.Booted,
-			work:  rig.OwnFixedSteps([]lifecycle.Step{good, good}),
+			work:  rig.FixedSteps([]lifecycle.Step{good, good}),
 			want:  lifecycle.Invalid,
 		},
 		"final before job": {
 			phase: ncn.BeforeJob,
-			work:  rig.OwnFixedSteps([]lifecycle.Step{good}, final),
+			work:  rig.FixedSteps([]lifecycle.Step{good}, final),
 			want:  lifecycle.Invalid,
 		},
 	}

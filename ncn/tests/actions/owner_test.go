@@ -99,7 +99,7 @@ func TestOwnerWithoutAnActionCanCancel(t *testing.T) {
 func TestOwnerWithoutAnActionReportsItsFinalSteps(t *testing.T) {
 	rig.Run(t, threeWorkers(), func(t *testing.T, f *rig.Fixture) {
 		p := newProgram(f)
-		p.addAction("alerts", ncn.Drained).Do = rig.OwnFixedSteps(
+		p.addAction("alerts", ncn.Drained).Do = rig.FixedSteps(
 			[]lifecycle.Step{p.step("mute", lifecycle.Idempotent)}, p.step("unmute", lifecycle.Idempotent))
 		p.submit(newSpec(ncn.OpMaintain, worker))
 		p.executeUntil(lifecycle.EventResult, "action-alerts/mute")

@@ -127,8 +127,8 @@ func (p *program) step(id string, effect lifecycle.Effect) lifecycle.Step {
 
 // workWithPlan returns work that calls plan during planning, and records its action's name when
 // run.
-func (p *program) workWithPlan(plan func(ncn.Task) error) rig.OwnWork {
-	return rig.OwnWork{
+func (p *program) workWithPlan(plan func(ncn.Task) error) rig.CustomWork {
+	return rig.CustomWork{
 		OnPlan:  func(task ncn.Task) (json.RawMessage, error) { return nil, plan(task) },
 		OnSteps: ncn.Func(p.recordTask).Steps,
 	}

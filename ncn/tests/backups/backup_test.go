@@ -286,11 +286,11 @@ func TestSealedBackups(t *testing.T) {
 		site := cluster.Site()
 		machine := cluster.Machine("ncn-w001")
 		host := site.Host("ncn-w001")
-		keys := rig.ReadFile(t, cluster, "/root/.ssh/authorized_keys")
+		keys := rig.ReadFile(t, cluster, "ncn-w001", "/root/.ssh/authorized_keys")
 
 		// Without the private key, the backup cannot be verified, so nothing is erased.
 		site.Backups = agecrypt.New(cluster.Backups(), sealing)
-		err := rig.PlanAndRunRebuild(t.Context(), cluster, site, nil)
+		err := rig.PlanAndRunRebuild(t.Context(), cluster, site.Host("ncn-w001"), nil)
 		require.ErrorIs(t, err, lifecycle.Incomplete)
 		require.ErrorContains(t, err, "backup.AcceptSealed")
 		require.Equal(t, rig.NeverReinstalled, machine.Generation())
@@ -299,7 +299,7 @@ func TestSealedBackups(t *testing.T) {
 		site.BackupOptions = []backup.Option{backup.AcceptSealed()}
 		exec := site.Exec
 		site.Exec = rig.ACLRunner{Runner: exec, File: "/root/.ssh"}
-		require.ErrorContains(t, rig.PlanAndRunRebuild(t.Context(), cluster, site, nil), "has an ACL")
+		require.ErrorContains(t, rig.PlanAndRunRebuild(t.Context(), cluster, site.Host("ncn-w001"), nil), "has an ACL")
 		site.Exec = exec
 
 		// A restore fails, rather than assuming that the files are in place.
@@ -314,10 +314,10 @@ func TestSealedBackups(t *testing.T) {
 		site.Backups = agecrypt.New(cluster.Backups(), sealing)
 		site.BackupOptions = nil
 		require.NoError(t, ncn.Restore(t.Context(), host))
-		require.Equal(t, keys, rig.ReadFile(t, cluster, "/root/.ssh/authorized_keys"))
-		require.NoError(t, rig.PlanAndRunRebuild(t.Context(), cluster, site, nil))
+		require.Equal(t, keys, rig.ReadFile(t, cluster, "ncn-w001", "/root/.ssh/authorized_keys"))
+		require.NoError(t, rig.PlanAndRunRebuild(t.Context(), cluster, site.Host("ncn-w001"), nil))
 		require.Equal(t, rig.ReinstalledOnce, machine.Generation())
-		require.Equal(t, keys, rig.ReadFile(t, cluster, "/root/.ssh/authorized_keys"))
+		require.Equal(t, keys, rig.ReadFile(t, cluster, "ncn-w001", "/root/.ssh/authorized_keys"))
 	})
 }
 

@@ -78,7 +78,7 @@ func TestBackupDefersTheNodeOfAnotherJob(t *testing.T) {
 	}
 
 	for name, occupyWorker2 := range tests {
-		rig.Subtest(t, name, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+		rig.Subtest(t, name, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 			occupyWorker2(f)
 
 			err := f.Jobs().Run(t.Context(), backupOfWorkers(), job.WithID("nightly"))
@@ -96,7 +96,7 @@ func TestBackupDefersTheNodeOfAnotherJob(t *testing.T) {
 }
 
 func TestBackupAndItsPreviewReportEachBusyNodeWithItsJob(t *testing.T) {
-	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		submitReboot(f, "first", inThreeDays(), "worker1")
 		submitReboot(f, "second", inThreeDays(), "worker2")
 		f.Machine("worker2").Crash() // a node that is rebooting cannot be planned either
@@ -119,7 +119,7 @@ func TestBackupAndItsPreviewReportEachBusyNodeWithItsJob(t *testing.T) {
 
 func TestBackupIsRefusedIfAllItsNodesAreBusy(t *testing.T) {
 	for name, nodes := range map[string][]string{"one node": {"worker1"}, "two nodes": {"worker1", "worker2"}} {
-		rig.Subtest(t, name, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+		rig.Subtest(t, name, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 			submitReboot(f, "other", inThreeDays(), "worker1", "worker2")
 			spec := ncn.Spec{Op: ncn.OpBackup, Hosts: nodes}
 
@@ -136,7 +136,7 @@ func TestBackupIsRefusedIfAllItsNodesAreBusy(t *testing.T) {
 }
 
 func TestContinuedBackupSavesTheNodeOnceItIsFree(t *testing.T) {
-	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		submitReboot(f, "other", rollout.Policy{}, "worker2")
 		backUp := func() error { return f.Jobs().Run(t.Context(), backupOfWorkers(), job.WithID("nightly")) }
 		require.ErrorIs(t, backUp(), lifecycle.Deferred)
@@ -150,7 +150,7 @@ func TestContinuedBackupSavesTheNodeOnceItIsFree(t *testing.T) {
 }
 
 func TestBackupDefersANodeThatIsTakenWhileItIsBeingPlanned(t *testing.T) {
-	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		operator := *f.Site
 		startAndCrash := sync.OnceFunc(func() {
 			ctx, crash := context.WithCancel(t.Context())
@@ -182,7 +182,7 @@ func TestBackupDefersANodeThatIsTakenWhileItIsBeingPlanned(t *testing.T) {
 }
 
 func TestBackupIncludesNodesThatAnOpenJobDoesNotNeedNow(t *testing.T) {
-	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		submitReboot(f, "next-week", rollout.Policy{NotBefore: time.Now().AddDate(0, 0, 7)}, "worker1")
 		submitReboot(f, "other", inThreeDays(), "worker2")
 		require.NoError(t, f.Jobs().Hold(t.Context(), "other", "worker2", rig.Reason))
@@ -195,19 +195,19 @@ func TestBackupIncludesNodesThatAnOpenJobDoesNotNeedNow(t *testing.T) {
 }
 
 func TestBackupSavesANodeThatAFailedJobHasLeftLocked(t *testing.T) {
-	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		f.BreakFirmware("worker2")
 
 		err := f.Jobs().Run(t.Context(), backupOfWorkers())
 
 		require.NoError(t, err)
 		require.Equal(t, backupOfWorkers().Hosts, listBackedUpWorkers(f))
-		require.Len(t, f.Disruptions(), 1, "the node stays locked")
+		require.Len(t, f.MaintenanceLocks(), 1, "the node stays locked")
 	})
 }
 
 func TestBackupNamesTheFailedJobOfANodeThatItCannotSave(t *testing.T) {
-	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		f.BreakFirmware("worker2") // in the job "flash"
 		f.Machine("worker2").Crash()
 
@@ -234,7 +234,7 @@ func TestFailedBackupStopsNeitherOtherNodesNorTheNextBackup(t *testing.T) {
 	}
 
 	for name, breakWorker1 := range tests {
-		rig.Subtest(t, name, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+		rig.Subtest(t, name, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 			breakWorker1(f)
 			submitReboot(f, "other", inThreeDays(), "worker2")
 
@@ -254,7 +254,7 @@ func TestFailedBackupStopsNeitherOtherNodesNorTheNextBackup(t *testing.T) {
 }
 
 func TestOpenBackupHoldsOnlyTheNodeThatItIsSaving(t *testing.T) {
-	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		ctx, crash := context.WithCancel(t.Context())
 		defer crash()
 		f.Site.Observer = func(e lifecycle.Event) {
@@ -272,7 +272,7 @@ func TestOpenBackupHoldsOnlyTheNodeThatItIsSaving(t *testing.T) {
 }
 
 func TestNodeNameSelectsTheJobThatHoldsItRatherThanTheBackup(t *testing.T) {
-	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		submitReboot(f, "other", inThreeDays(), "worker2")
 		time.Sleep(time.Minute) // the backup is the newer job
 		_, err := f.Jobs().Submit(t.Context(), backupOfWorkers())

@@ -45,7 +45,7 @@ func addRealVolume(t *testing.T, n *rig.KubeadmNode, fill string) *realVolume {
 	v := &realVolume{Runner: n.Site.Exec, t: t, dir: dir}
 	v.sh("touch -d 2020-01-01 installed; mkdir data; cd data; " + fill)
 	n.Site.Exec = v
-	rig.BackUpOnAllNodes(n.Site, dir+"/data")
+	rig.SetBackupPaths(n.Site, dir+"/data")
 	n.AfterStep("boot", func(lifecycle.Event) { v.sh("rm -r ./*; touch installed") })
 	return v
 }

@@ -33,7 +33,7 @@ func requireFileRefusedEarly(n *rig.KubeadmNode, culprit string) {
 // Databases preallocate their logs, so a small database consists mostly of zeros.
 func TestRebuildKeepsAPreallocatedFile(t *testing.T) {
 	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
-		rig.BackUpOnAllNodes(n.Site, "/opt/volumes")
+		rig.SetBackupPaths(n.Site, "/opt/volumes")
 		data := make([]byte, 70<<20)
 		copy(data, "one record")
 		require.NoError(t, n.Machine.PutFile("/opt/volumes/db/wal", fakes.File{Mode: 0o600, Data: data}))
@@ -52,7 +52,7 @@ func TestMySQLSocketLinkIsKeptOrRefusedBeforeTheDrain(t *testing.T) {
 	for name, disposable := range map[string][]string{"with the disk scan": nil, "without it": {"/"}} {
 		t.Run(name, func(t *testing.T) {
 			rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
-				rig.BackUpOnAllNodes(n.Site, "/opt/volumes")
+				rig.SetBackupPaths(n.Site, "/opt/volumes")
 				n.Site.DisposablePaths = disposable
 				require.NoError(t, n.Machine.PutFile(link, linkTo(socket)))
 				if disposable != nil {
@@ -94,7 +94,7 @@ func TestUnsavableFileIsRefusedBeforeTheDrain(t *testing.T) {
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
-				rig.BackUpOnAllNodes(n.Site, "/root")
+				rig.SetBackupPaths(n.Site, "/root")
 				require.NoError(t, n.Machine.PutFile(tt.path, tt.file))
 
 				requireFileRefusedEarly(n, tt.culprit)

@@ -19,7 +19,7 @@ const volumeDir = "/opt/volumes/db"
 
 // backUpAndChangeTable backs up a table with "rows", and then changes it to "newer rows".
 func backUpAndChangeTable(t *testing.T, n *rig.KubeadmNode) {
-	rig.BackUpOnAllNodes(n.Site, "/opt/volumes")
+	rig.SetBackupPaths(n.Site, "/opt/volumes")
 	rig.WriteTable(t, n.Machine, volumeDir, "rows")
 	require.NoError(t, ncn.Backup(t.Context(), n.Host()))
 	time.Sleep(time.Minute)
@@ -129,7 +129,7 @@ func TestContinuedRebuildLeavesAVolumeInServiceAlone(t *testing.T) {
 	for name, resolve := range tests {
 		t.Run(name, func(t *testing.T) {
 			rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
-				rig.BackUpOnAllNodes(n.Site, volumeDir)
+				rig.SetBackupPaths(n.Site, volumeDir)
 				rig.WriteTable(t, n.Machine, volumeDir, "rows")
 				jobs, id := n.FailJobAt("restore", rig.RebuildSpec(n.Name))
 				time.Sleep(time.Hour)

@@ -16,11 +16,11 @@ func TestGlobPatternInABackupPathIsRejected(t *testing.T) {
 			// In the spec only.
 			spec := n.Spec()
 			spec.Paths = []string{pattern}
-			rig.BackUpOnAllNodes(n.Site)
+			rig.SetBackupPaths(n.Site)
 			require.ErrorIs(t, rig.NewJobService(n.Site).Run(t.Context(), spec), lifecycle.Invalid)
 
 			// In the site's settings.
-			rig.BackUpOnAllNodes(n.Site, pattern)
+			rig.SetBackupPaths(n.Site, pattern)
 			require.ErrorIs(t, n.Site.Check(), lifecycle.Invalid)
 			require.ErrorIs(t, ncn.Backup(t.Context(), n.Host()), lifecycle.Invalid)
 			require.ErrorIs(t, n.Rebuild(), lifecycle.Invalid)
@@ -32,8 +32,8 @@ func TestGlobPatternInABackupPathIsRejected(t *testing.T) {
 
 func TestBackupPathThatNamesNoFileIsNoticedBeforeTheErasing(t *testing.T) {
 	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
-		n.PutText("/etc/site/key", "secret")
-		rig.BackUpOnAllNodes(n.Site, "/etc/site/", "/etc/site/key", "/etc/typo")
+		n.WriteFile("/etc/site/key", "secret")
+		rig.SetBackupPaths(n.Site, "/etc/site/", "/etc/site/key", "/etc/typo")
 
 		for _, op := range []ncn.Op{ncn.OpBackup, ncn.OpRebuild} {
 			spec := ncn.Spec{Op: op, Hosts: []string{n.Node}, Role: ncn.Worker, Paths: []string{"opt/x/", "etc/typo"}}
@@ -49,12 +49,12 @@ func TestBackupPathThatNamesNoFileIsNoticedBeforeTheErasing(t *testing.T) {
 
 func TestPathThatADeadNodeNeverBackedUpIsMissing(t *testing.T) {
 	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
-		n.PutText("/etc/site/key", "secret")
-		n.PutText("/etc/wireguard/key", "secret")
-		rig.BackUpOnAllNodes(n.Site, "/etc/site", "/etc/wiregaurd") // a typo, corrected too late
+		n.WriteFile("/etc/site/key", "secret")
+		n.WriteFile("/etc/wireguard/key", "secret")
+		rig.SetBackupPaths(n.Site, "/etc/site", "/etc/wiregaurd") // a typo, corrected too late
 		spec := n.PrepareDeadNode()
 
-		rig.BackUpOnAllNodes(n.Site, "/etc/site/key", "/etc/wireguard", rig.OwnFile)
+		rig.SetBackupPaths(n.Site, "/etc/site/key", "/etc/wireguard", rig.CustomFile)
 		require.Equal(t, []string{"/etc/wireguard"}, n.PreviewDetails(spec).MissingBackupPaths)
 	})
 }

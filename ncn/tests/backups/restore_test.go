@@ -119,7 +119,7 @@ func TestRestoreKeepsDirectories(t *testing.T) {
 			require.ErrorIs(t, err, lifecycle.Incomplete)
 			require.ErrorContains(t, err, "nothing was changed: "+name+" is a directory, but the backup has a ")
 			require.Equal(t, before, machine.ListPathsUnder("/root"))
-			require.Equal(t, "other", rig.ReadFile(t, cluster, "/root/.ssh/a"))
+			require.Equal(t, "other", rig.ReadFile(t, cluster, "ncn-w001", "/root/.ssh/a"))
 
 			require.NoError(t, machine.Remove(name+"/new"))
 			require.NoError(t, machine.Remove(name))
@@ -145,7 +145,7 @@ func TestRestoreTakesTheNodesOwnBackup(t *testing.T) {
 			require.ErrorContains(t, err, prefix+" is not a complete backup of ncn-w001")
 			require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(err))
 		}
-		require.Contains(t, rig.ReadFile(t, cluster, "/root/.ssh/id_rsa"), "ncn-w001")
+		require.Contains(t, rig.ReadFile(t, cluster, "ncn-w001", "/root/.ssh/id_rsa"), "ncn-w001")
 
 		require.NoError(t, ncn.Restore(t.Context(), site.Host("ncn-w002"), ncn.FromBackup(theirs.Prefix)))
 	})

@@ -21,7 +21,7 @@ import (
 func TestRetainKeepsTheFilesOfAnErasedNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 2})
-		before := rig.ReadFile(t, cluster, "/root/.ssh/id_rsa")
+		before := rig.ReadFile(t, cluster, "ncn-w001", "/root/.ssh/id_rsa")
 		_ = rig.RebuildCanceledAfter(t, cluster, "ncn-w001", ncn.Worker, "") // fails at the restore
 		site := cluster.Site()
 		site.Retention = &backup.RetentionPolicy{KeepLast: 1}
@@ -36,7 +36,7 @@ func TestRetainKeepsTheFilesOfAnErasedNode(t *testing.T) {
 		require.Equal(t, 2, backUpAndCount(), "the backup from before the erase is kept too")
 
 		require.NoError(t, ncn.Restore(t.Context(), site.Host("ncn-w001")))
-		require.Equal(t, before, rig.ReadFile(t, cluster, "/root/.ssh/id_rsa"))
+		require.Equal(t, before, rig.ReadFile(t, cluster, "ncn-w001", "/root/.ssh/id_rsa"))
 		require.Equal(t, 3, backUpAndCount(), "the node is still out of service")
 	})
 }

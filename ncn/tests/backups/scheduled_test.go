@@ -157,7 +157,7 @@ func TestRebuildOfAReachableNodeDoesNotRelyOnAScheduledBackup(t *testing.T) {
 // returns the ID of a rebuild that has accepted that backup, and has failed at the step.
 func failRebuildFromInconsistentCopy(n *rig.NodeFixture, step string) string {
 	n.MustRunOps(ncn.Backup)
-	n.CrashNode()
+	n.LosePower()
 
 	spec := rig.RebuildSpec(n.Name).WithConsent(rig.ConsentToLosses(n.Name, redisLoss))
 	_, id := n.FailJobAt(step, spec.WithConsent(rig.ConsentToUnreachable(n.Name)))
@@ -241,7 +241,7 @@ func TestRetentionKeepsTheNewestBackupWithoutDirectoriesInUse(t *testing.T) {
 func TestScheduledBackupRecordsTheVolumesOfRunningPods(t *testing.T) {
 	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		const agentDir = "/opt/volumes/agent"
-		rig.BackUpOnAllNodes(n.Site, "/opt/volumes")
+		rig.SetBackupPaths(n.Site, "/opt/volumes")
 		rig.AddVolumeWithTable(t, n.Machine, "db", volumeDir)
 		rig.AddVolumeWithTable(t, n.Machine, "unmounted", "/opt/volumes/unmounted")
 		rig.WriteTable(t, n.Machine, agentDir, "rows")

@@ -87,7 +87,7 @@ func TestDeclaredServiceReturnsWithItsData(t *testing.T) {
 		rig.RunOnNodes(t, rig.NodeOfEachRole(), func(t *testing.T, n *rig.NodeFixture) {
 			redis := addDeclaredRedis(t, n.Site, n.Machine, redisDir)
 
-			n.RunAll(n.Name, n.FlowOf(n.Name)...)
+			n.RunAll(n.Name, n.RebuildOperations(n.Name)...)
 
 			require.Equal(t, rig.ReinstalledOnce, n.Machine.Generation())
 			requireServes(t, redis, orders)
@@ -100,7 +100,7 @@ func TestDeadNodeGetsItsServiceBack(t *testing.T) {
 		redis := addDeclaredRedis(t, n.Site, n.Machine, redisDir)
 		redis.Stop()
 		require.NoError(t, ncn.Backup(t.Context(), n.Host()))
-		n.Die()
+		n.LosePower()
 
 		require.NoError(t, n.RebuildDeadNode(ncn.EraseDisks(rig.WWNOf(n.System))))
 
@@ -128,7 +128,7 @@ func TestKeptDiskIsNotMountedOverAnUndeclaredService(t *testing.T) {
 		redis := n.Machine.AddService(redisUnit, "/srv/data/redis")
 		require.NoError(t, redis.SetData(orders))
 
-		require.Error(t, n.StartJob(), "the new image has started the service on an empty directory")
+		require.Error(t, n.RunRebuildJob(), "the new image has started the service on an empty directory")
 		require.False(t, n.IsMounted("/srv/data"))
 
 		n.Site.BackupServices = map[string]string{redisUnit: "/srv/data/redis"}
@@ -262,7 +262,7 @@ func TestServiceDataThatTheScanWouldMissIsALoss(t *testing.T) {
 	t.Run("partly saved, and the scan is off", func(t *testing.T) {
 		rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 			addDeclaredRedis(t, n.Site, n.Machine, redisDir)
-			n.PutText(redisDir+"/conf/users.acl", "user default on")
+			n.WriteFile(redisDir+"/conf/users.acl", "user default on")
 			n.Site.BackupPaths[ncn.Worker] = []string{redisDir + "/conf"}
 			n.Site.DisposablePaths = []string{"/"}
 
@@ -374,7 +374,7 @@ func TestNodeStaysOutOfServiceIfItsServiceDoesNotStartAgain(t *testing.T) {
 	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		redis := addDeclaredRedis(t, n.Site, n.Machine, redisDir)
 		// Redis cannot start with a damaged dump.
-		n.AfterStep("backup", func(lifecycle.Event) { n.PutText(redisDir+"/dump.rdb", "garbage") })
+		n.AfterStep("backup", func(lifecycle.Event) { n.WriteFile(redisDir+"/dump.rdb", "garbage") })
 
 		require.Error(t, n.Rebuild(), "the file has changed since the backup")
 		require.True(t, rig.IsCordoned(n.Cluster, n.Node))
@@ -412,7 +412,7 @@ func TestServiceStaysStoppedAfterAFailedRestore(t *testing.T) {
 			return nil
 		}, nil)
 
-		require.Error(t, n.StartJob())
+		require.Error(t, n.RunRebuildJob())
 		requireStopped(t, redis)
 
 		n.Cluster.OnCall(nil, nil)
@@ -427,7 +427,7 @@ func TestImageWithoutTheServiceFailsTheCheck(t *testing.T) {
 			redis := addDeclaredRedis(t, n.Site, n.Machine, redisDir)
 			redis.RemoveFromImage()
 
-			rig.RequireFailedCheck(t, n.StartJob(), "host-services")
+			rig.RequireFailedCheck(t, n.RunRebuildJob(), "host-services")
 
 			require.True(t, rig.IsCordoned(n.Cluster, n.Node))
 			dump, err := n.Machine.ReadFile(redisDir + "/dump.rdb")
@@ -484,7 +484,7 @@ func TestNodeDoesNotReturnToServiceWithoutTheDataOfItsService(t *testing.T) {
 func TestServiceThatCannotLoadItsRestoredDataFailsTheCheck(t *testing.T) {
 	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		addDeclaredRedis(t, n.Site, n.Machine, redisDir)
-		n.AfterStep("restore", func(lifecycle.Event) { n.PutText(redisDir+"/dump.rdb", "a newer format") })
+		n.AfterStep("restore", func(lifecycle.Event) { n.WriteFile(redisDir+"/dump.rdb", "a newer format") })
 
 		rig.RequireFailedCheck(t, n.Rebuild(), "host-services")
 
@@ -498,7 +498,7 @@ func TestInitialDirectoryOfTheImageIsDisposable(t *testing.T) {
 			rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 				redis := addDeclaredRedis(t, n.Site, n.Machine, "/opt/db/redis")
 				n.Site.BackupPaths[ncn.Worker] = []string{saved}
-				n.AfterStep("boot", func(lifecycle.Event) { n.PutText("/opt/db/redis/initial.log", "new") })
+				n.AfterStep("boot", func(lifecycle.Event) { n.WriteFile("/opt/db/redis/initial.log", "new") })
 
 				require.NoError(t, n.Rebuild())
 				require.Equal(t, []string{"/opt/db/redis", "/opt/db/redis/dump.rdb"},
@@ -643,7 +643,7 @@ func TestSeparateRestoreOnANodeInService(t *testing.T) {
 		rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 			redis := addDeclaredRedis(t, n.Site, n.Machine, redisDir)
 			redis.Stop()
-			n.PutText(redisDir+"/dump.rdb", "an older format")
+			n.WriteFile(redisDir+"/dump.rdb", "an older format")
 			require.NoError(t, ncn.Backup(t.Context(), n.Host()))
 			require.NoError(t, n.Machine.Remove(redisDir+"/dump.rdb"))
 			require.NoError(t, redis.Start())
@@ -651,7 +651,7 @@ func TestSeparateRestoreOnANodeInService(t *testing.T) {
 
 			rig.RequireFailedCheck(t, n.ContinueJob(), "host-services")
 
-			n.PutText(redisDir+"/dump.rdb", "REDISconverted orders")
+			n.WriteFile(redisDir+"/dump.rdb", "REDISconverted orders")
 			require.NoError(t, redis.Start())
 			require.NoError(t, n.ContinueJob())
 			requireServes(t, redis, "converted orders")
@@ -663,7 +663,7 @@ func TestSeparateRestoreOnANodeInService(t *testing.T) {
 			redis := addDeclaredRedis(t, n.Site, n.Machine, redisDir)
 			redis.Stop()
 			require.NoError(t, ncn.Backup(t.Context(), n.Host()))
-			n.PutText(redisDir+"/appendonly.aof", "FLUSHALL")
+			n.WriteFile(redisDir+"/appendonly.aof", "FLUSHALL")
 
 			require.NoError(t, ncn.Restore(t.Context(), n.Host()))
 

@@ -29,7 +29,7 @@ func addBackedUpVolume(n *rig.KubeadmNode) {
 	n.Site.BackupPaths = map[lifecycle.Role][]string{ncn.Worker: {"/opt/volumes"}}
 	require.NoError(n, n.Machine.AddLocalVolume("db", "/opt/volumes/db"))
 	time.Sleep(time.Minute)
-	n.PutText(volumeFile, "rows")
+	n.WriteFile(volumeFile, "rows")
 }
 
 func requireReinstalledWithVolume(n *rig.KubeadmNode) {
@@ -184,7 +184,7 @@ func TestVolumeThatWasBackedUpCanBeRestored(t *testing.T) {
 func TestStalledTransferTimesOutAndCanBeContinued(t *testing.T) {
 	requireTimesOutAndContinues := func(n *rig.KubeadmNode, generation int, repair func()) {
 		began := time.Now()
-		require.ErrorIs(n, n.StartJob(), lifecycle.Timeout)
+		require.ErrorIs(n, n.RunRebuildJob(), lifecycle.Timeout)
 		require.Less(n, time.Since(began), 2*time.Hour)
 		require.Equal(n, generation, n.Machine.Generation())
 

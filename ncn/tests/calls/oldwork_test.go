@@ -24,7 +24,7 @@ func interruptRequest(f *rig.Fixture, spec ncn.Spec, step string) {
 
 // Last month's call was interrupted when the node was already back in service.
 func TestRebootDoesNotReportLastMonthsBootAsItsOwn(t *testing.T) {
-	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		ctx, interrupt := context.WithCancel(t.Context())
 		f.After("uncordon", interrupt)
 		require.Error(t, ncn.Reboot(ctx, f.Site.Host("worker1")))
@@ -50,7 +50,7 @@ func TestNewRequestTakesNoCreditForOldWork(t *testing.T) {
 	}
 
 	for op, tt := range tests {
-		rig.Subtest(t, string(op), rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+		rig.Subtest(t, string(op), rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 			f.PollLessOften()
 			spec := f.NewSpec(op, "worker1", "worker2")
 			if op == ncn.OpMaintain {
@@ -90,7 +90,7 @@ func TestNewRequestTakesNoCreditForOldWork(t *testing.T) {
 }
 
 func TestNightlyBackupTakesNoCreditForLastNightsBackup(t *testing.T) {
-	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		spec := f.NewSpec(ncn.OpBackup, "worker1", "worker2")
 		interruptRequest(f, spec, "backup")
 		f.Wait(23 * time.Hour)
@@ -113,7 +113,7 @@ func TestResumedRebootRestartsItsNodeOnce(t *testing.T) {
 	}
 
 	for name, tt := range tests {
-		rig.Subtest(t, name, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+		rig.Subtest(t, name, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 			f.PollLessOften()
 			spec := f.NewSpec(ncn.OpReboot, "worker1")
 			first := f.Machine("worker1").BootID()
@@ -134,7 +134,7 @@ func TestResumedRebootRestartsItsNodeOnce(t *testing.T) {
 }
 
 func TestNewMaintenanceRepeatsTheActionOfAFailedJob(t *testing.T) {
-	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		f.PollLessOften()
 		runs := 0
 		flash := f.AddAction("flash", ncn.Drained, func(context.Context, ncn.Task) error { runs++; return nil })
@@ -150,7 +150,7 @@ func TestNewMaintenanceRepeatsTheActionOfAFailedJob(t *testing.T) {
 }
 
 func TestTimerRebootsANodeAgainAfterFinishingLastMonthsJob(t *testing.T) {
-	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		f.PollLessOften()
 		timer := ncn.Timer{Site: f.Site, Spec: ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"worker1"}}}
 		rig.PutFile(t, f.Cluster, "worker1", "/run/reboot-required", "")

@@ -20,7 +20,7 @@ import (
 
 func TestUnfitNodeIsCordonedHoweverTheRunEnds(t *testing.T) {
 	for _, end := range []string{"cancel", "new owner"} {
-		rig.Subtest(t, end, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+		rig.Subtest(t, end, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 			f.PollLessOften()
 			f.Site.Checks = []ncn.Check{
 				{Name: "osds", Before: ncn.NextNode, Run: func(_ context.Context, task ncn.Task) error {
@@ -65,7 +65,7 @@ func TestNodeThatDiesDuringItsChecksIsNotReturned(t *testing.T) {
 		for _, stage := range []ncn.CheckStage{ncn.Return, ncn.NextNode} {
 			for _, op := range []ncn.Op{ncn.OpReboot, ncn.OpRebuild} {
 				name := fmt.Sprintf("%s/%s/%s", name, stage, op)
-				rig.Subtest(t, name, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+				rig.Subtest(t, name, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 					f.PollLessOften()
 					f.Site.Checks = []ncn.Check{
 						{Name: "soak", Before: stage, Run: func(context.Context, ncn.Task) error {
@@ -84,7 +84,7 @@ func TestNodeThatDiesDuringItsChecksIsNotReturned(t *testing.T) {
 }
 
 func TestImageThatBreaksADaemonSetStopsAtTheFirstNode(t *testing.T) {
-	rig.Subtest(t, "upgrade", rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Subtest(t, "upgrade", rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		f.PollLessOften()
 		f.After("wait-healthy", func() { f.SetPodsReady("flannel", "worker1", "False") })
 
@@ -95,7 +95,7 @@ func TestImageThatBreaksADaemonSetStopsAtTheFirstNode(t *testing.T) {
 		require.Equal(t, 1, f.Machine("worker2").Generation())
 	})
 
-	rig.Subtest(t, "dead node", rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Subtest(t, "dead node", rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		f.PollLessOften()
 		f.Machine("worker1").PowerOff()
 		time.Sleep(time.Hour)
@@ -146,7 +146,7 @@ func TestOperationsOfARebuildRememberTheWorkOfTheNode(t *testing.T) {
 			f.Kubernetes().AddWorkload(
 				memkube.Workload{Kind: "Deployment", Namespace: "a", Name: "shop", Replicas: 1, On: []string{node}},
 			)
-			flow := f.FlowOf(node)
+			flow := f.RebuildOperations(node)
 			f.RunAll(node, flow[:slices.Index(flow, ncn.OpPostRebuildKube)]...)
 			f.After("wait-healthy", func() { f.SetPodsReady(pods, "", "False") })
 
@@ -157,7 +157,7 @@ func TestOperationsOfARebuildRememberTheWorkOfTheNode(t *testing.T) {
 
 func TestMasterWithoutItsControllerManagerIsNotBack(t *testing.T) {
 	for _, hasEtcd := range []bool{false, true} {
-		rig.Subtest(t, fmt.Sprint("Site.Etcd: ", hasEtcd), rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+		rig.Subtest(t, fmt.Sprint("Site.Etcd: ", hasEtcd), rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 			f.PollLessOften()
 			if !hasEtcd {
 				f.Site.Etcd = nil
@@ -174,7 +174,7 @@ func TestMasterWithoutItsControllerManagerIsNotBack(t *testing.T) {
 }
 
 func TestRebuildVerifiesAsMuchAsAReboot(t *testing.T) {
-	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		f.PollLessOften()
 		checksOf := func(op ncn.Op) []string {
 			plans, err := rig.PlanSpec(t.Context(), f.Site, f.NewSpec(op, "worker2"))
@@ -208,7 +208,7 @@ func TestResumedRunRepeatsItsLastChecks(t *testing.T) {
 // A new job inherits a check that failed after the uncordon, until the check passes or is waived.
 func TestNewJobAnswersForACheckThatFailedAfterTheUncordon(t *testing.T) {
 	for _, op := range []ncn.Op{ncn.OpUpgrade, ncn.OpMaintain, ncn.OpUncordon, ncn.OpPostRebuildKube} {
-		rig.Subtest(t, string(op), rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+		rig.Subtest(t, string(op), rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 			f.PollLessOften()
 			f.Kubernetes().AddWorkload(memkube.Workload{
 				Kind: "Deployment", Namespace: "a", Name: "shop", Replicas: 1, On: []string{"worker1"},
@@ -228,7 +228,7 @@ func TestNewJobAnswersForACheckThatFailedAfterTheUncordon(t *testing.T) {
 }
 
 func TestUncordonAsksTheCheckThatHasCordonedTheNodeAgain(t *testing.T) {
-	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		f.PollLessOften()
 		f.Site.Checks = []ncn.Check{{
 			Name: "osds", Before: ncn.NextNode, Ops: []ncn.Op{ncn.OpReboot},
@@ -243,7 +243,7 @@ func TestUncordonAsksTheCheckThatHasCordonedTheNodeAgain(t *testing.T) {
 }
 
 func TestGatesSkipAndRefuseAsADryRunDoes(t *testing.T) {
-	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		f.PollLessOften()
 		host := f.Site.Host("worker1")
 		require.ErrorIs(t, ncn.CheckPrerequisites(t.Context(), host, ncn.Waive("typo", "why")), lifecycle.Invalid)

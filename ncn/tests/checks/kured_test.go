@@ -16,7 +16,7 @@ import (
 
 // kured reboots a node whenever it gets its own lock, without checking the other nodes.
 func TestQuorumBesideKured(t *testing.T) {
-	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		f.PollLessOften()
 		f.InstallKured()
 		boot := f.Machine("master2").BootID()
@@ -37,7 +37,7 @@ func TestQuorumBesideKured(t *testing.T) {
 
 func TestKuredDoesNotPreventARepair(t *testing.T) {
 	for _, op := range []ncn.Op{ncn.OpReboot, ncn.OpRebuild} {
-		rig.Subtest(t, string(op), rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+		rig.Subtest(t, string(op), rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 			f.PollLessOften()
 			f.InstallKured()
 			f.Kubernetes().StopKubelet("worker2")
@@ -85,7 +85,7 @@ func TestKuredIsFoundUnderAnyName(t *testing.T) {
 	}
 
 	for name, tt := range tests {
-		rig.Subtest(t, name, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+		rig.Subtest(t, name, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 			f.PollLessOften()
 			manifest := fmt.Appendf(nil, `{"metadata":{"generation":2},
 				"spec":{"template":{"spec":{"containers":[{%s}]}}},"status":{%s}}`, tt.container, tt.status)

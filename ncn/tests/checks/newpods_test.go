@@ -128,10 +128,10 @@ func TestUpdateThatKeepsPodsFromStartingStopsAtTheFirstNode(t *testing.T) {
 		layout fakes.Layout
 		nodes  []string
 	}{
-		{name: "workers", layout: rig.PlainLayout(), nodes: []string{"worker1", "worker2", "worker3"}},
+		{name: "workers", layout: rig.KubeadmLayout(), nodes: []string{"worker1", "worker2", "worker3"}},
 		{
 			name:   "all nodes",
-			layout: rig.PlainLayout(),
+			layout: rig.KubeadmLayout(),
 			nodes:  []string{"master1", "master2", "master3", "worker1", "worker2", "worker3"},
 		},
 		{name: "kubelets before 1.29", layout: rig.CSM(fakes.CSM16), nodes: []string{"ncn-w001", "ncn-w002"}},
@@ -158,8 +158,8 @@ func TestHealthyNodeIsProbedOnce(t *testing.T) {
 		layout     fakes.Layout
 		probes     int
 	}{
-		{name: "worker", node: "worker2", layout: rig.PlainLayout(), probes: 1},
-		{name: "master", node: "master2", layout: rig.PlainLayout(), probes: 1},
+		{name: "worker", node: "worker2", layout: rig.KubeadmLayout(), probes: 1},
+		{name: "master", node: "master2", layout: rig.KubeadmLayout(), probes: 1},
 		{name: "kubelet before 1.29", node: "ncn-w002", layout: rig.CSM(fakes.CSM16), probes: 1},
 		{name: "storage nodes have no pods", node: "ncn-s002", layout: rig.SmallestCSM(), probes: 0},
 	}
@@ -185,7 +185,7 @@ func TestNodeThatFailedTheProbeReturnsOnlyOnceItStartsPods(t *testing.T) {
 	}
 
 	for name, retry := range tests {
-		rig.Subtest(t, name, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+		rig.Subtest(t, name, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 			addRuntimeActions(f)
 			require.Error(t, maintain(f, "worker1", "break", ncn.WithID("j")))
 
@@ -200,7 +200,7 @@ func TestNodeThatFailedTheProbeReturnsOnlyOnceItStartsPods(t *testing.T) {
 }
 
 func TestAfterAFailedProbe(t *testing.T) {
-	layout := rig.PlainLayout()
+	layout := rig.KubeadmLayout()
 
 	rig.Subtest(t, "a second maintain repairs the node", layout, func(t *testing.T, f *rig.Fixture) {
 		addRuntimeActions(f)
@@ -259,7 +259,7 @@ func TestAfterAFailedProbe(t *testing.T) {
 
 		refusePods(f, lifecycle.Denied)
 		for range 2 {
-			rig.RequireFailedCheck(t, ncn.Unlock(t.Context(), f.Elsewhere().Host("worker1")), "new-pods")
+			rig.RequireFailedCheck(t, ncn.Unlock(t.Context(), f.SiteWithOtherJournal().Host("worker1")), "new-pods")
 		}
 
 		require.True(t, f.IsCordoned("worker1"))
@@ -276,7 +276,7 @@ func TestRefusedProbeWarnsInPreviewAndResult(t *testing.T) {
 	}
 
 	for name, prevent := range tests {
-		rig.Subtest(t, name, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+		rig.Subtest(t, name, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 			addRuntimeActions(f)
 			f.Spec.Actions = []ncn.Use{{Name: "keep"}}
 			prevent(f)
@@ -303,7 +303,7 @@ func TestProbeThatIsPreventedOnlyAtRunTimeWarns(t *testing.T) {
 	}
 
 	for name, prevent := range tests {
-		rig.Subtest(t, name, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+		rig.Subtest(t, name, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 			addRuntimeActions(f)
 			prevent(f)
 
@@ -323,7 +323,7 @@ func TestFullNodeIsExcusedOnlyIfItWasNotDrained(t *testing.T) {
 	}
 
 	for name, fill := range tests {
-		rig.Subtest(t, name+", not drained", rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+		rig.Subtest(t, name+", not drained", rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 			addRuntimeActions(f)
 			fill(f)
 
@@ -331,7 +331,7 @@ func TestFullNodeIsExcusedOnlyIfItWasNotDrained(t *testing.T) {
 
 			require.Contains(t, listWarnings(f, "j"), "check-new-pods")
 		})
-		rig.Subtest(t, name+", drained", rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+		rig.Subtest(t, name+", drained", rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 			addRuntimeActions(f)
 			fill(f)
 
@@ -343,7 +343,7 @@ func TestFullNodeIsExcusedOnlyIfItWasNotDrained(t *testing.T) {
 }
 
 func TestOutageDuringARefusedProbeDoesNotCountAsAFailedProbe(t *testing.T) {
-	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		f.Fail(fakes.Match{Op: fakes.KubeCreatePod, Count: math.MaxInt}, lifecycle.Denied)
 		patch := f.AddAction("patch", ncn.Drained, func(context.Context, ncn.Task) error { return nil })
 		f.After("check-daemonsets", sync.OnceFunc(func() { f.Kubernetes().StopAPIServer(23 * time.Minute) }))
@@ -366,7 +366,7 @@ func TestFaultsOfTheAPIDoNotExcuseABrokenRuntime(t *testing.T) {
 	}
 
 	for name, inject := range tests {
-		rig.Subtest(t, name, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+		rig.Subtest(t, name, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 			addRuntimeActions(f)
 			inject(f)
 
@@ -378,7 +378,7 @@ func TestFaultsOfTheAPIDoNotExcuseABrokenRuntime(t *testing.T) {
 }
 
 func TestOnlyANodeThatReturnsToServiceIsProbed(t *testing.T) {
-	rig.Subtest(t, "gates, previews and plain reboots", rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Subtest(t, "gates, previews and plain reboots", rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		addRuntimeActions(f)
 		ctx := t.Context()
 		host := f.Site.Host("worker1")
@@ -405,7 +405,7 @@ func TestOnlyANodeThatReturnsToServiceIsProbed(t *testing.T) {
 		require.Equal(t, before, countCreatedPods(f))
 	})
 
-	rig.Subtest(t, "between waves", rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Subtest(t, "between waves", rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		addRuntimeActions(f)
 		f.Spec.Actions = []ncn.Use{{Name: "keep"}}
 		f.Spec.Policy.Canary = 1
@@ -416,7 +416,7 @@ func TestOnlyANodeThatReturnsToServiceIsProbed(t *testing.T) {
 		require.Equal(t, 3, countCreatedPods(f))
 	})
 
-	rig.Subtest(t, "already back in service", rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Subtest(t, "already back in service", rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		addRuntimeActions(f)
 		repair := f.AddFailingCheck(ncn.NextNode, "worker1")
 		require.Error(t, maintain(f, "worker1", "keep"))
@@ -427,7 +427,7 @@ func TestOnlyANodeThatReturnsToServiceIsProbed(t *testing.T) {
 		require.Equal(t, 1, countCreatedPods(f))
 	})
 
-	rig.Subtest(t, "back in service, but requested", rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Subtest(t, "back in service, but requested", rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		addRuntimeActions(f)
 		repair := f.AddFailingCheck(ncn.NextNode, "worker1")
 		require.Error(t, maintain(f, "worker1", "keep"))
@@ -439,7 +439,7 @@ func TestOnlyANodeThatReturnsToServiceIsProbed(t *testing.T) {
 		require.Equal(t, 2, countCreatedPods(f))
 	})
 
-	rig.Subtest(t, "waived", rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Subtest(t, "waived", rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		addRuntimeActions(f)
 
 		require.NoError(t, maintain(f, "worker1", "break", ncn.Waive("new-pods", rig.Reason)))
@@ -481,8 +481,8 @@ func TestProbeIsPostponedForPodsThatNeedTheUncordon(t *testing.T) {
 		layout                             fakes.Layout
 		hasPinnedPod, recovers, isCordoned bool
 	}{
-		"pinned pod":                    {layout: rig.PlainLayout(), hasPinnedPod: true, recovers: true},
-		"pinned pod, broken runtime":    {layout: rig.PlainLayout(), hasPinnedPod: true, isCordoned: true},
+		"pinned pod":                    {layout: rig.KubeadmLayout(), hasPinnedPod: true, recovers: true},
+		"pinned pod, broken runtime":    {layout: rig.KubeadmLayout(), hasPinnedPod: true, isCordoned: true},
 		"no other node":                 {layout: onlyWorker, recovers: true},
 		"no other node, broken runtime": {layout: onlyWorker},
 	}
@@ -511,7 +511,7 @@ func TestProbeIsPostponedForPodsThatNeedTheUncordon(t *testing.T) {
 }
 
 func TestLeftoverProbeBlocksNothingAndIsRemoved(t *testing.T) {
-	layout := rig.PlainLayout()
+	layout := rig.KubeadmLayout()
 
 	rig.Subtest(t, "continue", layout, func(t *testing.T, f *rig.Fixture) {
 		addRuntimeActions(f)
@@ -552,12 +552,12 @@ func TestLeftoverProbeBlocksNothingAndIsRemoved(t *testing.T) {
 			killDuringProbe(f, "worker1", "keep")
 
 			f.Wait(time.Hour)
-			require.NoError(t, op(t.Context(), f.Elsewhere().Host("worker1")))
+			require.NoError(t, op(t.Context(), f.SiteWithOtherJournal().Host("worker1")))
 		})
 	}
 
 	for _, op := range []ncn.Op{ncn.OpDrain, ncn.OpReboot, ncn.OpRebuild} {
-		rig.Subtest(t, string(op)+" after a failed deletion", rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+		rig.Subtest(t, string(op)+" after a failed deletion", rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 			addRuntimeActions(f)
 			f.Fail(fakes.KubeDeletePod.On("worker1").Times(2), lifecycle.Unavailable)
 			require.NoError(t, maintain(f, "worker1", "keep", ncn.WithID("j")))
@@ -567,7 +567,7 @@ func TestLeftoverProbeBlocksNothingAndIsRemoved(t *testing.T) {
 		})
 	}
 
-	rig.Subtest(t, "power off after a newer cordon", rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Subtest(t, "power off after a newer cordon", rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		addRuntimeActions(f)
 		f.Fail(fakes.KubeDeletePod.On("master2").Times(2), lifecycle.Unavailable)
 		require.NoError(t, maintain(f, "master2", "keep"))

@@ -502,7 +502,7 @@ func TestRebuildOfAnUnhealthyNodeFails(t *testing.T) {
 			return nil
 		}, nil)
 
-		err := rig.PlanAndRunRebuild(t.Context(), f.Cluster, f.Site, nil)
+		err := rig.PlanAndRunRebuild(t.Context(), f.Cluster, f.Site.Host("ncn-w001"), nil)
 
 		require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(err))
 		var failure *ncn.ValidationError
@@ -529,7 +529,7 @@ func TestRebuildCanceledDuringItsValidation(t *testing.T) {
 			return nil
 		}, nil)
 
-		err := rig.PlanAndRunRebuild(t.Context(), f.Cluster, f.Site, nil)
+		err := rig.PlanAndRunRebuild(t.Context(), f.Cluster, f.Site.Host("ncn-w001"), nil)
 
 		require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(err), "%failure", err)
 		require.Less(t, time.Since(canceledAt), 5*time.Minute)

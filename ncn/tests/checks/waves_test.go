@@ -19,7 +19,7 @@ import (
 )
 
 func TestPodThatWasBrokenBeforeStopsNothing(t *testing.T) {
-	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		f.PollLessOften()
 		f.AddStaticPod("haproxy", "worker1")
 		f.SetPodsReady("haproxy", "worker1", "False")
@@ -77,7 +77,7 @@ func TestChecksBetweenWaves(t *testing.T) {
 		return f.Run(ncn.OpMaintain, "worker1", "worker2", "worker3")
 	}
 
-	rig.Subtest(t, "only a check that hung is repeated", rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Subtest(t, "only a check that hung is repeated", rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		f.PollLessOften()
 		runs := map[string]*atomic.Int32{"worker1": {}, "worker2": {}}
 
@@ -93,7 +93,7 @@ func TestChecksBetweenWaves(t *testing.T) {
 		require.EqualValues(t, 3, runs["worker2"].Load())
 	})
 
-	rig.Subtest(t, "a cancel ends a slow check", rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Subtest(t, "a cancel ends a slow check", rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		f.PollLessOften()
 		var timedOut atomic.Bool
 
@@ -108,7 +108,7 @@ func TestChecksBetweenWaves(t *testing.T) {
 		require.False(t, timedOut.Load())
 	})
 
-	rig.Subtest(t, "a DaemonSet breaks during the wave", rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Subtest(t, "a DaemonSet breaks during the wave", rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		f.PollLessOften()
 		f.After("settle-healthy", func() { f.SetPodsReady("flannel", "worker1", "False") })
 

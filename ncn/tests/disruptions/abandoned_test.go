@@ -13,7 +13,7 @@ import (
 
 // A drain gives up on a pod that takes a day to stop, so the pod's workload is missing a replica.
 func TestLockOfAnAbandonedDrainHasAPendingWorkloadCheck(t *testing.T) {
-	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		time.Sleep(time.Hour)
 		f.Site.PollInterval = time.Minute
 		f.Kubernetes().AddWorkload(memkube.Workload{
@@ -23,7 +23,7 @@ func TestLockOfAnAbandonedDrainHasAPendingWorkloadCheck(t *testing.T) {
 
 		require.Error(t, ncn.Drain(t.Context(), f.Site.Host("worker1")))
 
-		locks := f.Disruptions()
+		locks := f.MaintenanceLocks()
 		require.Len(t, locks, 1)
 		require.Contains(t, locks[0].Checks, "workloads")
 	})

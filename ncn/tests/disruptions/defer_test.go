@@ -111,7 +111,7 @@ func TestTroubledCanaryIsDeferredAndReplaced(t *testing.T) {
 			require.GreaterOrEqual(t, hosts[2].Started.Sub(hosts[1].Ended), time.Hour, "worker2 soaks as the canary")
 			require.Equal(t, boot, f.Machine("worker1").BootID())
 			require.Equal(t, tookPods, f.TakesPods("worker1"))
-			require.Empty(t, f.Disruptions())
+			require.Empty(t, f.MaintenanceLocks())
 		})
 	}
 }

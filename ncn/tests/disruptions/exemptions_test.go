@@ -38,7 +38,7 @@ func TestParallelDrainsKeepTheLimit(t *testing.T) {
 			f.Site.Limits.MaxUnavailable = limit
 
 			err := callEach(workers[:5], allAtOnce, func(node string) error {
-				return ncn.Drain(t.Context(), f.Elsewhere().Host(node))
+				return ncn.Drain(t.Context(), f.SiteWithOtherJournal().Host(node))
 			})
 
 			refusal, isRefused := errors.AsType[*ncn.DisruptionLimitError](err)

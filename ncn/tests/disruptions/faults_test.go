@@ -24,11 +24,11 @@ import (
 func TestNothingHealsBetweenTheOperationsOfARebuild(t *testing.T) {
 	for _, node := range []string{rig.Worker, rig.Master, rig.StorageNode} {
 		rig.Subtest(t, node, rig.SmallestCSM(), func(t *testing.T, f *rig.Fixture) {
-			for _, op := range f.FlowOf(node) {
+			for _, op := range f.RebuildOperations(node) {
 				f.RunAll(node, op)
-				if len(f.Disruptions()) > 0 {
-					require.Error(t, ncn.Reboot(t.Context(), f.Elsewhere().Host("ncn-w003")), "after %s", op)
-					require.NotEmpty(t, f.Disruptions(), op)
+				if len(f.MaintenanceLocks()) > 0 {
+					require.Error(t, ncn.Reboot(t.Context(), f.SiteWithOtherJournal().Host("ncn-w003")), "after %s", op)
+					require.NotEmpty(t, f.MaintenanceLocks(), op)
 				}
 			}
 		})
@@ -36,7 +36,7 @@ func TestNothingHealsBetweenTheOperationsOfARebuild(t *testing.T) {
 }
 
 func TestPowerCycleDoesNotReplaceALostLock(t *testing.T) {
-	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		f.RunAll("worker1", ncn.OpDrain)
 		f.BreakFirmware("worker1")
 		f.DeleteLockTable()
@@ -85,7 +85,7 @@ func TestNewerLockTableRefusesEvenARepair(t *testing.T) {
 }
 
 func TestNewerLockTableStopsARunningJob(t *testing.T) {
-	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		first := f.AddAction("first", ncn.Drained, func(context.Context, ncn.Task) error {
 			f.ReplaceLockTable(`{"version":2}`)
 			time.Sleep(5 * time.Minute)
@@ -131,7 +131,7 @@ func TestDeletedLockTableAdmitsNoWaiterBesideALiveOwner(t *testing.T) {
 }
 
 func TestPendingCheckKeepsItsParams(t *testing.T) {
-	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		f.Site.Checks = []ncn.Check{{Name: "firmware", Before: ncn.Return, Timeout: time.Minute,
 			Run: func(_ context.Context, task ncn.Task) error {
 				if task.Params["min"] == "2" {
@@ -150,7 +150,7 @@ func TestPendingCheckKeepsItsParams(t *testing.T) {
 
 func TestPowerStaysAsItIsWhileAnActionMayRun(t *testing.T) {
 	rig.Subtest(t, "booted", rig.SmallestCSM(), func(t *testing.T, f *rig.Fixture) {
-		other := f.Elsewhere()
+		other := f.SiteWithOtherJournal()
 		f.Site.Exec = detachedRunner{f.Site.Exec}
 		f.Site.Actions = []ncn.Action{{Name: "patch", Phase: ncn.Booted, Applies: ncn.Always,
 			Do: ncn.Script{Run: "flash", Timeout: time.Minute}}}
@@ -165,7 +165,7 @@ func TestPowerStaysAsItIsWhileAnActionMayRun(t *testing.T) {
 
 	for name, call := range map[string]rig.Operation{"off-cycle": ncn.PowerCycle, "off-on": ncn.PowerOn} {
 		rig.Subtest(t, name, rig.SmallestCSM(), func(t *testing.T, f *rig.Fixture) {
-			other := f.Elsewhere()
+			other := f.SiteWithOtherJournal()
 			flash := f.AddAction("flash", ncn.Off, func(context.Context, ncn.Task) error {
 				return lifecycle.Unknown.Errorf("the BMC still writes")
 			})
@@ -177,7 +177,7 @@ func TestPowerStaysAsItIsWhileAnActionMayRun(t *testing.T) {
 }
 
 func TestInterruptedVerificationPutsTheTaintBack(t *testing.T) {
-	rig.Subtest(t, "reboot", rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Subtest(t, "reboot", rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		f.AddFailingCheck(ncn.Return, "worker1")
 		require.Error(t, f.InterruptAfter("untaint", ncn.OpReboot, "worker1"))
 		f.Wait(time.Hour)
@@ -187,7 +187,7 @@ func TestInterruptedVerificationPutsTheTaintBack(t *testing.T) {
 		require.False(t, f.TakesPods("worker1"))
 	})
 
-	rig.Subtest(t, "unlock of a failed node", rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Subtest(t, "unlock of a failed node", rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		f.AddFailingCheck(ncn.Return, "worker1")
 		require.Error(t, f.Reboot("worker1"))
 		ctx, stop := context.WithTimeout(t.Context(), time.Minute)
@@ -201,18 +201,18 @@ func TestInterruptedVerificationPutsTheTaintBack(t *testing.T) {
 }
 
 func TestSkipIsSeenByOtherJournals(t *testing.T) {
-	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		f.BreakFirmware("worker1")
 
 		require.NoError(t, f.Jobs().Skip(t.Context(), "flash", "worker1", "broken"))
 
-		require.NoError(t, ncn.Reboot(t.Context(), f.Elsewhere().Host("worker2")))
+		require.NoError(t, ncn.Reboot(t.Context(), f.SiteWithOtherJournal().Host("worker2")))
 	})
 }
 
 func TestJobsOfOneIDInTwoJournalsTakeTurns(t *testing.T) {
 	for _, gap := range []time.Duration{0, 100 * time.Millisecond, time.Minute} {
-		rig.Subtest(t, gap.String(), rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+		rig.Subtest(t, gap.String(), rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 			addLatency(f)
 
 			require.NoError(t, callEach([]string{"worker1", "worker1"}, gap, func(n string) error {
@@ -222,7 +222,7 @@ func TestJobsOfOneIDInTwoJournalsTakeTurns(t *testing.T) {
 				return ncn.Reboot(t.Context(), site.Host(n), ncn.WithID("nightly"))
 			}))
 
-			require.Empty(t, f.Disruptions())
+			require.Empty(t, f.MaintenanceLocks())
 			require.True(t, f.TakesPods("worker1"))
 		})
 	}
@@ -242,10 +242,10 @@ func TestSeveralCallersHealOneLock(t *testing.T) {
 				if shared {
 					return f.Reboot(n)
 				}
-				return ncn.Reboot(t.Context(), f.Elsewhere().Host(n))
+				return ncn.Reboot(t.Context(), f.SiteWithOtherJournal().Host(n))
 			}))
 
-			require.Empty(t, f.Disruptions())
+			require.Empty(t, f.MaintenanceLocks())
 		})
 	}
 }
@@ -272,8 +272,8 @@ func TestServingNodeWithALockKeepsTheLimit(t *testing.T) {
 
 func TestOneLostReadHidesNoPendingItem(t *testing.T) {
 	for n := int32(1); n < 8; n++ {
-		rig.Subtest(t, fmt.Sprint("read ", n), rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
-			other := f.Elsewhere()
+		rig.Subtest(t, fmt.Sprint("read ", n), rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
+			other := f.SiteWithOtherJournal()
 			flash := f.AddAction("flash", ncn.Off, func(context.Context, ncn.Task) error {
 				return lifecycle.Unknown.Errorf("the BMC still writes")
 			})
@@ -285,7 +285,7 @@ func TestOneLostReadHidesNoPendingItem(t *testing.T) {
 			err := ncn.Reboot(t.Context(), other.Host("worker1"))
 
 			require.False(t, f.Machine("worker1").IsUp(), "%v", err)
-			require.Equal(t, ncn.LockFailed, f.Disruptions()[0].State)
+			require.Equal(t, ncn.LockFailed, f.MaintenanceLocks()[0].State)
 		})
 	}
 }
@@ -308,7 +308,7 @@ func TestPendingValidationKeepsItsSuites(t *testing.T) {
 
 func TestLockStaysUntilTheFinalStepsOfAnActionHaveRun(t *testing.T) {
 	for _, how := range []string{"interrupted", "failed"} {
-		rig.Subtest(t, how, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+		rig.Subtest(t, how, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 			isSet := false
 			set := lifecycle.Step{ID: "set", Effect: lifecycle.Idempotent, Do: func(context.Context) error {
 				isSet = true
@@ -317,7 +317,7 @@ func TestLockStaysUntilTheFinalStepsOfAnActionHaveRun(t *testing.T) {
 			unset := lifecycle.Step{ID: "unset", Effect: lifecycle.Idempotent, Do: func(context.Context) error {
 				return errors.New("refused")
 			}}
-			work := rig.OwnFixedSteps([]lifecycle.Step{set}, unset)
+			work := rig.FixedSteps([]lifecycle.Step{set}, unset)
 			f.Site.Actions = []ncn.Action{
 				{Name: "noout", Phase: ncn.BeforeDisruption, Applies: ncn.OnRequest, Do: work},
 			}
@@ -328,11 +328,11 @@ func TestLockStaysUntilTheFinalStepsOfAnActionHaveRun(t *testing.T) {
 			} else {
 				require.Error(t, f.InterruptAfter("untaint", ncn.OpReboot, "worker1"))
 				f.Wait(10 * time.Minute)
-				require.Error(t, ncn.Reboot(t.Context(), f.Elsewhere().Host("worker2")))
+				require.Error(t, ncn.Reboot(t.Context(), f.SiteWithOtherJournal().Host("worker2")))
 			}
 
 			require.True(t, isSet)
-			require.NotEmpty(t, f.Disruptions())
+			require.NotEmpty(t, f.MaintenanceLocks())
 		})
 	}
 }
@@ -351,7 +351,7 @@ func TestCycledStorageNodeStaysUpBesideAFailedOne(t *testing.T) {
 
 // Verifying another node in order to release its lock counts against the caller's deadline.
 func TestHealingKeepsTheDeadline(t *testing.T) {
-	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		f.AddFailingCheck(ncn.NextNode, "worker1")
 		f.Site.Checks[0].Name = "rebalanced"
 		f.Site.Checks[0].Timeout = time.Hour
@@ -369,7 +369,7 @@ func TestHealingKeepsTheDeadline(t *testing.T) {
 
 // The reboot of worker2 is interrupted while it is verifying worker1 in order to release that lock.
 func TestInterruptedHealingLocksNoNode(t *testing.T) {
-	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		repair := f.AddFailingCheck(ncn.Return, "worker1")
 		require.Error(t, f.Reboot("worker1", ncn.WithID("first")))
 		repair()
@@ -396,7 +396,7 @@ func TestCutOffOwnerDoesNotTurnOnTheNodeOfItsHeir(t *testing.T) {
 				isOn = f.Machine(node).IsUp()
 				return nil
 			})
-			other := f.Elsewhere()
+			other := f.SiteWithOtherJournal()
 			api := &cutOffKube{API: f.Site.Kube}
 			f.Site.Kube = api
 			f.After("power-off", func() {
@@ -420,7 +420,7 @@ func TestCutOffOwnerDoesNotTurnOnTheNodeOfItsHeir(t *testing.T) {
 // node.
 func TestPowerCycleHasPendingTheChecksOfTheSite(t *testing.T) {
 	rig.Run(t, rig.SmallestCSM(), func(t *testing.T, f *rig.Fixture) {
-		other := f.Elsewhere()
+		other := f.SiteWithOtherJournal()
 		f.AddFailingCheck(ncn.NextNode, "ncn-s002")
 		f.RunAll("ncn-s002", ncn.OpPowerCycle)
 
@@ -430,7 +430,7 @@ func TestPowerCycleHasPendingTheChecksOfTheSite(t *testing.T) {
 }
 
 func TestPendingActionIsNotDoneWithDefaultParams(t *testing.T) {
-	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		f.AddAction("flash", ncn.Drained, func(_ context.Context, task ncn.Task) error {
 			if task.Params["version"] == "2" {
 				return errors.New("half written")

@@ -45,7 +45,7 @@ func TestParallelOperationsKeepTheDefaultLimit(t *testing.T) {
 			for _, node := range workers {
 				require.Equal(t, node, <-ends, "the order of arrival")
 			}
-			require.Empty(t, f.Disruptions())
+			require.Empty(t, f.MaintenanceLocks())
 		})
 	}
 }
@@ -72,7 +72,7 @@ func TestLimitsOfTheSiteCountAllJournals(t *testing.T) {
 
 			mostDown := f.MostDown(workers, func() {
 				require.NoError(t, callEach(workers, allAtOnce, func(node string) error {
-					return ncn.Reboot(t.Context(), f.Elsewhere().Host(node))
+					return ncn.Reboot(t.Context(), f.SiteWithOtherJournal().Host(node))
 				}))
 			})
 
@@ -114,7 +114,7 @@ func TestPolicyCountsLocksTogetherWithOtherDisruptions(t *testing.T) {
 }
 
 func TestJobWithoutAPolicyHasTheLimitOfTheSite(t *testing.T) {
-	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		f.Site.Limits = ncn.Limits{MaxUnavailable: 2, DisruptionDeadline: time.Minute}
 		f.Kubernetes().Cordon("worker3", "operator")
 
@@ -123,7 +123,7 @@ func TestJobWithoutAPolicyHasTheLimitOfTheSite(t *testing.T) {
 }
 
 func TestWaitingCallerSeesForWhomItWaits(t *testing.T) {
-	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		ended := make(chan error)
 		go func() {
 			ended <- callEach([]string{"worker1", "worker2"}, time.Second, func(node string) error {
@@ -133,7 +133,7 @@ func TestWaitingCallerSeesForWhomItWaits(t *testing.T) {
 		f.Wait(time.Minute)
 
 		status, err := f.Jobs().Get(t.Context(), "for-worker2", job.WithOverview)
-		locks := f.Disruptions()
+		locks := f.MaintenanceLocks()
 		require.NoError(t, errors.Join(err, <-ended))
 
 		shown, err := json.Marshal(status)
@@ -165,7 +165,7 @@ func TestTaintedWorkerIsNoSpare(t *testing.T) {
 
 func TestNextNodeCheckHoldsBackOtherJobs(t *testing.T) {
 	for name, gap := range map[string]time.Duration{"waiting": time.Minute, "failed": time.Hour} {
-		rig.Subtest(t, name, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+		rig.Subtest(t, name, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 			f.AddFailingCheck(ncn.NextNode, "worker1")
 			boot := f.Machine("worker2").BootID()
 			policy := oneAtATime()
@@ -195,7 +195,7 @@ func TestNodeOfAnOpenRunIsLeftAloneByAnotherJournal(t *testing.T) {
 			var writes int // by the second caller, while the action is running
 			second := make(chan error, 1)
 			other := f.Cluster.Site()
-			f.Site = f.Elsewhere()
+			f.Site = f.SiteWithOtherJournal()
 			flash := f.AddAction("flash", ncn.Drained, func(context.Context, ncn.Task) error {
 				before := len(f.Calls())
 				go func() { second <- call(t.Context(), other.Host(rig.Worker), ncn.Worker) }()
@@ -214,8 +214,8 @@ func TestNodeOfAnOpenRunIsLeftAloneByAnotherJournal(t *testing.T) {
 }
 
 func TestDisplacedOwnerChangesNothingMore(t *testing.T) {
-	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
-		other := f.Elsewhere()
+	rig.Run(t, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
+		other := f.SiteWithOtherJournal()
 		api := &cutOffKube{API: f.Site.Kube}
 		f.Site.Kube = api
 		var inherited error
@@ -232,7 +232,7 @@ func TestDisplacedOwnerChangesNothingMore(t *testing.T) {
 		require.NoError(t, inherited)
 		require.Len(t, f.Calls(), writes)
 		require.True(t, f.TakesPods("worker1"))
-		require.Empty(t, f.Disruptions())
+		require.Empty(t, f.MaintenanceLocks())
 	})
 }
 
@@ -292,7 +292,7 @@ func TestFlowOfTheSpecificationLeavesTheLockTableEmpty(t *testing.T) {
 	for node, tt := range tests {
 		rig.Subtest(t, node, rig.SmallestCSM(), func(t *testing.T, f *rig.Fixture) {
 			wantLock := false
-			for _, op := range f.FlowOf(node) {
+			for _, op := range f.RebuildOperations(node) {
 				f.RunAll(node, op)
 
 				switch op {
@@ -301,7 +301,7 @@ func TestFlowOfTheSpecificationLeavesTheLockTableEmpty(t *testing.T) {
 				case tt.unlocks:
 					wantLock = false
 				}
-				require.Equal(t, wantLock, len(f.Disruptions()) > 0, op)
+				require.Equal(t, wantLock, len(f.MaintenanceLocks()) > 0, op)
 			}
 
 			require.False(t, f.IsCordoned(node))

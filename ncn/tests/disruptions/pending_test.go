@@ -40,15 +40,15 @@ func TestUnfinishedActionIsPendingByEveryNode(t *testing.T) {
 			tt.before(f)
 			f.BreakFirmware(tt.node)
 
-			for _, site := range []*ncn.Site{f.Site, f.Elsewhere()} {
+			for _, site := range []*ncn.Site{f.Site, f.SiteWithOtherJournal()} {
 				for _, call := range []rig.Operation{ncn.Reboot, ncn.Rebuild, ncn.Wipe, ncn.PowerCycle, ncn.Unlock} {
 					require.ErrorIs(t, call(t.Context(), site.Host(tt.node), ncn.AnyRole), lifecycle.Precondition)
 				}
 			}
-			require.Equal(t, []string{"flash"}, f.Disruptions()[0].Actions)
+			require.Equal(t, []string{"flash"}, f.MaintenanceLocks()[0].Actions)
 
 			require.NoError(t, f.Reboot(tt.node, ncn.Waive("flash", "flashed by hand")))
-			require.Empty(t, f.Disruptions())
+			require.Empty(t, f.MaintenanceLocks())
 		})
 	}
 }
@@ -56,7 +56,7 @@ func TestUnfinishedActionIsPendingByEveryNode(t *testing.T) {
 // An operator removes their own cordon during the run. The unverified node must still get no pods.
 func TestFailedCheckOutlastsTheCordonOfSomebodyElse(t *testing.T) {
 	for _, step := range []string{"boot", "untaint", "unlock"} {
-		rig.Subtest(t, step, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+		rig.Subtest(t, step, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 			repair := f.AddFailingCheck(ncn.Return, "worker2")
 			f.Kubernetes().Cordon("worker2", "operator")
 			tookPods := make(chan bool, 1)
@@ -80,7 +80,7 @@ func TestFailedCheckOutlastsTheCordonOfSomebodyElse(t *testing.T) {
 func TestBootedActionRunsAgainAfterARestartByHand(t *testing.T) {
 	for _, op := range []ncn.Op{ncn.OpReboot, ncn.OpMaintain, ncn.OpRebuild} {
 		for _, end := range []string{"failed", "interrupted"} {
-			rig.Subtest(t, string(op)+" "+end, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+			rig.Subtest(t, string(op)+" "+end, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 				machine := f.Machine("worker2")
 				var tunedBoot string
 				f.AddAction("tune", ncn.Booted, func(context.Context, ncn.Task) error {
@@ -101,7 +101,11 @@ func TestBootedActionRunsAgainAfterARestartByHand(t *testing.T) {
 				f.Wait(time.Hour)
 				repair()
 
-				require.ErrorIs(t, ncn.Unlock(t.Context(), f.Elsewhere().Host("worker2")), lifecycle.Precondition)
+				require.ErrorIs(
+					t,
+					ncn.Unlock(t.Context(), f.SiteWithOtherJournal().Host("worker2")),
+					lifecycle.Precondition,
+				)
 				if end == "interrupted" {
 					require.Error(t, call(t.Context()))
 					require.False(t, f.TakesPods("worker2"))
@@ -118,7 +122,7 @@ func TestLockHealsOnceItsChecksPass(t *testing.T) {
 	for _, before := range []ncn.CheckStage{ncn.Return, ncn.NextNode} {
 		for node, peer := range rig.PairOfEachRole() {
 			rig.Subtest(t, string(before)+" "+node, rig.LayoutWith(node), func(t *testing.T, f *rig.Fixture) {
-				withoutCheck := f.Elsewhere()
+				withoutCheck := f.SiteWithOtherJournal()
 				repair := f.AddFailingCheck(before, node)
 				require.Error(t, f.Reboot(node, ncn.WithID("first")))
 
@@ -134,9 +138,9 @@ func TestLockHealsOnceItsChecksPass(t *testing.T) {
 					require.NoError(t, ncn.CheckSafeToDisrupt(t.Context(), f.Site.Host(peer)))
 				}
 				require.ErrorAs(t, ncn.Reboot(t.Context(), withoutCheck.Host(peer)), &refusal)
-				require.NoError(t, ncn.Reboot(t.Context(), f.Elsewhere().Host(peer)))
+				require.NoError(t, ncn.Reboot(t.Context(), f.SiteWithOtherJournal().Host(peer)))
 				require.False(t, f.IsCordoned(node))
-				require.Empty(t, f.Disruptions())
+				require.Empty(t, f.MaintenanceLocks())
 				require.NoError(t, f.Reboot(node, ncn.WithID("first")))
 			})
 		}
@@ -144,11 +148,11 @@ func TestLockHealsOnceItsChecksPass(t *testing.T) {
 }
 
 func TestForcedUnlockEndsTheLockAndKeepsTheCordon(t *testing.T) {
-	rig.Subtest(t, "in the inventory", rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Subtest(t, "in the inventory", rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		f.BreakFirmware("worker1")
 
-		require.NoError(t, ncn.Unlock(t.Context(), f.Elsewhere().Host("worker1"), ncn.Force("ticket 7")))
-		require.Empty(t, f.Disruptions())
+		require.NoError(t, ncn.Unlock(t.Context(), f.SiteWithOtherJournal().Host("worker1"), ncn.Force("ticket 7")))
+		require.Empty(t, f.MaintenanceLocks())
 		require.NoError(t, f.Reboot("worker2"))
 		require.False(t, f.TakesPods("worker1"))
 
@@ -156,23 +160,23 @@ func TestForcedUnlockEndsTheLockAndKeepsTheCordon(t *testing.T) {
 		require.True(t, f.TakesPods("worker1"))
 	})
 
-	rig.Subtest(t, "removed from the inventory", rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Subtest(t, "removed from the inventory", rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		f.BreakFirmware("worker1")
 		f.Site.Inventory = lifecycle.StaticInventory{}
 
 		require.NoError(t, ncn.Unlock(t.Context(), f.Site.Host("worker1"), ncn.Force("scrapped")))
 
-		require.Empty(t, f.Disruptions())
+		require.Empty(t, f.MaintenanceLocks())
 	})
 }
 
 func TestSkippedWorkerKeepsItsPendingItemsAndIsOutForOtherReasons(t *testing.T) {
-	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		f.BreakFirmware("worker1")
 		require.NoError(t, f.Jobs().Skip(t.Context(), "flash", "worker1", "broken"))
 
 		require.NoError(t, f.Reboot("worker2"))
-		require.Equal(t, ncn.LockSkipped, f.Disruptions()[0].State)
+		require.Equal(t, ncn.LockSkipped, f.MaintenanceLocks()[0].State)
 		require.ErrorIs(t, f.Reboot("worker1"), lifecycle.Precondition)
 
 		policy := oneAtATime()
@@ -186,7 +190,7 @@ func TestSkippedWorkerKeepsItsPendingItemsAndIsOutForOtherReasons(t *testing.T) 
 }
 
 func TestDeletedLockTableReturnsNoFailedNode(t *testing.T) {
-	rig.Subtest(t, "failed", rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Subtest(t, "failed", rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		f.BreakFirmware("worker1")
 		f.DeleteLockTable()
 
@@ -205,13 +209,13 @@ func TestDeletedLockTableReturnsNoFailedNode(t *testing.T) {
 		require.True(t, f.TakesPods("worker1"))
 	})
 
-	rig.Subtest(t, "running", rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Subtest(t, "running", rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		f.AddFailingCheck(ncn.Return, "worker1")
 		f.After("power-off", f.DeleteLockTable)
 
 		require.Error(t, f.Reboot("worker1"))
 
-		require.Contains(t, f.Disruptions()[0].Checks, "sensor")
+		require.Contains(t, f.MaintenanceLocks()[0].Checks, "sensor")
 	})
 }
 
@@ -251,7 +255,7 @@ func TestTwoDeadNodesCanBeRebooted(t *testing.T) {
 }
 
 func TestTwoFailedNodesCanBeRepairedInTurn(t *testing.T) {
-	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		nodes := []string{"worker1", "worker2"}
 		repair := f.AddFailingCheck(ncn.Return, nodes...)
 		require.Error(t, f.RebootWith(rollout.Policy{MaxConcurrent: 2}, nodes...))
@@ -262,12 +266,12 @@ func TestTwoFailedNodesCanBeRepairedInTurn(t *testing.T) {
 		})
 
 		require.Equal(t, 1, mostDown)
-		require.Empty(t, f.Disruptions())
+		require.Empty(t, f.MaintenanceLocks())
 	})
 }
 
 func TestTwoCordonedMastersCanBeRepaired(t *testing.T) {
-	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		nodes := []string{"master2", "master3"}
 		f.Kubernetes().Cordon("master2", "operator")
 		f.Kubernetes().Cordon("master3", "operator")
@@ -289,7 +293,7 @@ func TestOnlyMasterNeedsNoLockTableWhileItIsDown(t *testing.T) {
 			return f.Reboot(node)
 		}))
 
-		require.Empty(t, f.Disruptions())
+		require.Empty(t, f.MaintenanceLocks())
 	})
 
 	for _, op := range []ncn.Op{ncn.OpPowerOn, ncn.OpReboot} {
@@ -302,13 +306,13 @@ func TestOnlyMasterNeedsNoLockTableWhileItIsDown(t *testing.T) {
 			f.RunAll("master1", op)
 
 			require.False(t, f.IsCordoned("master1"))
-			require.Empty(t, f.Disruptions())
+			require.Empty(t, f.MaintenanceLocks())
 		})
 	}
 }
 
 func TestDrainWithoutAJournalCanBeUndone(t *testing.T) {
-	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		f.Site.Journal = nil
 		require.NoError(t, ncn.Drain(t.Context(), f.Site.Host("worker1")))
 
@@ -322,13 +326,13 @@ func TestDrainWithoutAJournalCanBeUndone(t *testing.T) {
 
 func TestDeadlineWithoutAJournalDoesNotLockAllMasters(t *testing.T) {
 	for _, next := range []string{"master2", "master3"} {
-		rig.Subtest(t, next, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+		rig.Subtest(t, next, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 			f.Site.Journal = nil
 			short, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
 			require.Error(t, ncn.Reboot(short, f.Site.Host("master2")))
 			f.Wait(time.Hour)
-			require.Equal(t, ncn.LockInterrupted, f.Disruptions()[0].State)
+			require.Equal(t, ncn.LockInterrupted, f.MaintenanceLocks()[0].State)
 
 			require.NoError(t, f.Reboot(next))
 

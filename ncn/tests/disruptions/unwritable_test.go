@@ -44,7 +44,7 @@ func TestIntactNodeReturnsWhileTheLockTableCannotBeWritten(t *testing.T) {
 
 					require.True(t, f.TakesPods("worker1"))
 					require.Equal(t, boot, f.Machine("worker1").BootID())
-					require.Empty(t, f.Disruptions())
+					require.Empty(t, f.MaintenanceLocks())
 				})
 			}
 		})
@@ -63,7 +63,7 @@ func TestCancelReturnsAnIntactNodeWhileTheLockTableCannotBeWritten(t *testing.T)
 		require.ErrorIs(t, f.Jobs().Execute(t.Context(), "j"), lifecycle.Canceled)
 
 		require.True(t, f.TakesPods("worker1"))
-		require.Empty(t, f.Disruptions())
+		require.Empty(t, f.MaintenanceLocks())
 	})
 }
 
@@ -105,13 +105,13 @@ func TestNodeOfALostJobReturnsWhileTheLockTableCannotBeWritten(t *testing.T) {
 		addPinnedWebhook(f, lifecycle.Unavailable)
 		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 		defer cancel()
-		require.Error(t, ncn.Reboot(ctx, f.Elsewhere().Host("worker1")))
+		require.Error(t, ncn.Reboot(ctx, f.SiteWithOtherJournal().Host("worker1")))
 		f.Wait(5 * time.Minute)
 
 		require.NoError(t, f.Run(ncn.OpUncordon, "worker1"))
 
 		require.True(t, f.TakesPods("worker1"))
-		require.Empty(t, f.Disruptions())
+		require.Empty(t, f.MaintenanceLocks())
 	})
 }
 

@@ -117,7 +117,7 @@ func TestRebootsFromTwoMachines(t *testing.T) {
 					var both sync.WaitGroup
 					both.Go(func() { first = ncn.Reboot(t.Context(), f.Site.Host(node)) })
 					time.Sleep(delay)
-					second = ncn.Reboot(t.Context(), other.Host(rig.NeighbourOf(node)))
+					second = ncn.Reboot(t.Context(), other.Host(rig.PeerOf(node)))
 					both.Wait()
 				})
 
@@ -140,7 +140,7 @@ func TestGateIsRecheckedAfterResume(t *testing.T) {
 					step = "check-validate-before"
 				}
 				run := rig.StopOpAfter(t, step, operation, f.Site.Host(node), rig.RoleByName(node))
-				rig.TurnOff(t, f.Cluster, rig.NeighbourOf(node))
+				rig.TurnOff(t, f.Cluster, rig.PeerOf(node))
 				if node == rig.Worker {
 					rig.TurnOff(t, f.Cluster, "ncn-w001")
 				}
@@ -292,7 +292,7 @@ func TestSilentKubeletIsNotBack(t *testing.T) {
 func TestPowerOffChecksGate(t *testing.T) {
 	for _, node := range []string{rig.Worker, rig.Master, rig.StorageNode} {
 		rig.Subtest(t, node, rig.CSM(fakes.CSM16), func(t *testing.T, f *rig.Fixture) {
-			rig.TurnOff(t, f.Cluster, rig.NeighbourOf(node))
+			rig.TurnOff(t, f.Cluster, rig.PeerOf(node))
 
 			for _, operation := range []rig.Operation{ncn.PowerOff, ncn.PowerCycle} {
 				require.ErrorIs(t, operation(t.Context(), f.Site.Host(node)), lifecycle.Precondition)
@@ -302,7 +302,7 @@ func TestPowerOffChecksGate(t *testing.T) {
 
 			// Powering on and forced power-offs work without Kubernetes and etcd.
 			f.Site.Kube, f.Site.Etcd = nil, nil
-			require.NoError(t, ncn.PowerOn(t.Context(), f.Site.Host(rig.NeighbourOf(node))))
+			require.NoError(t, ncn.PowerOn(t.Context(), f.Site.Host(rig.PeerOf(node))))
 			time.Sleep(time.Hour)
 			require.NoError(t, ncn.PowerOff(t.Context(), f.Site.Host(node), ncn.Force("smoke")))
 			require.False(t, f.Machine(node).IsUp())
@@ -353,11 +353,11 @@ func TestTwoNodesWithoutKubeletsCanBeRebooted(t *testing.T) {
 	for _, node := range []string{rig.Worker, rig.Master} {
 		rig.Subtest(t, node, rig.CSM(fakes.CSM16), func(t *testing.T, f *rig.Fixture) {
 			f.Kubernetes().StopKubelet(node)
-			f.Kubernetes().StopKubelet(rig.NeighbourOf(node))
+			f.Kubernetes().StopKubelet(rig.PeerOf(node))
 			time.Sleep(time.Hour)
 
 			require.NoError(t, ncn.Reboot(t.Context(), f.Site.Host(node)))
-			require.NoError(t, ncn.Reboot(t.Context(), f.Site.Host(rig.NeighbourOf(node))))
+			require.NoError(t, ncn.Reboot(t.Context(), f.Site.Host(rig.PeerOf(node))))
 		})
 	}
 }

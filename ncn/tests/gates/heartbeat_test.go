@@ -40,7 +40,7 @@ func TestMasterIsNotRebootedWhileAnotherSendsNoHeartbeats(t *testing.T) {
 }
 
 func TestSilentKubeletDoesNotDelayAMasterIfEtcdCanBeAsked(t *testing.T) {
-	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		time.Sleep(time.Hour)
 		boot := f.Machine("master1").BootID()
 		f.After("drain", func() { f.Kubernetes().StopKubelet("master3") })
@@ -54,7 +54,7 @@ func TestSilentKubeletDoesNotDelayAMasterIfEtcdCanBeAsked(t *testing.T) {
 
 func TestHealthyMastersPassTheHeartbeatCheckAtAnyPollInterval(t *testing.T) {
 	for _, interval := range []time.Duration{time.Second, 4 * time.Minute} {
-		rig.Subtest(t, interval.String(), rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+		rig.Subtest(t, interval.String(), rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 			f.Site.Etcd = nil
 			f.Site.PollInterval = interval
 

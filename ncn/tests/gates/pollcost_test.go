@@ -26,7 +26,7 @@ func (c *nodeListCounter) Nodes(ctx context.Context) ([]kube.Node, error) {
 
 // The web page asks for the tolerance every five seconds.
 func TestCephToleranceDoesNotListAllNodes(t *testing.T) {
-	rig.Subtest(t, "without Ceph", rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Subtest(t, "without Ceph", rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		api := &nodeListCounter{API: f.Kube()}
 		site := &ncn.Site{Inventory: kube.Inventory{API: api}, Kube: api, Exec: f.Exec()}
 

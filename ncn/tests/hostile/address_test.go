@@ -126,7 +126,7 @@ func hostnames() map[string]string {
 
 func TestNoOperationFollowsAForgedAddress(t *testing.T) {
 	for name, hostname := range hostnames() {
-		rig.Subtest(t, name, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+		rig.Subtest(t, name, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 			misrouted := routeByAddress(f, hostname)
 			ctx := t.Context()
 			host := f.Site.Host("worker2")
@@ -152,7 +152,7 @@ func TestNoOperationFollowsAForgedAddress(t *testing.T) {
 
 // The machine of master1 has a hostname whose first label is the name of the compromised worker.
 func TestForgedAddressOfAMachineWithTheSameShortNameIsRefused(t *testing.T) {
-	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		misrouted := routeByAddress(f, "worker2.control.example")
 		f.Kubernetes().ChangeNode("worker2", func(n *kube.Node) { n.Address = "master1" })
 
@@ -166,7 +166,7 @@ func TestForgedAddressOfAMachineWithTheSameShortNameIsRefused(t *testing.T) {
 // A machine that is not a Node, such as a file server, may be in known_hosts too.
 func TestForgedAddressOfAMachineOutsideKubernetesIsRefused(t *testing.T) {
 	for name, hostname := range hostnames() {
-		rig.Subtest(t, name, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+		rig.Subtest(t, name, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 			misrouted := routeByAddress(f, hostname)
 			victim, _ := f.Kubernetes().Node("worker3")
 			require.NoError(t, f.Kube().DeleteNode(t.Context(), victim.Name, victim.UID))
@@ -182,7 +182,7 @@ func TestForgedAddressOfAMachineOutsideKubernetesIsRefused(t *testing.T) {
 // Host.Exec reads the inventory again for each command.
 func TestAddressThatChangesDuringARunIsCheckedAgain(t *testing.T) {
 	for name, hostname := range hostnames() {
-		rig.Subtest(t, name, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+		rig.Subtest(t, name, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 			misrouted := routeByAddress(f, hostname)
 			var execErr error
 			f.Site.Actions = []ncn.Action{rig.AlwaysAction("patch", ncn.Drained, ncn.Func(
@@ -202,7 +202,7 @@ func TestAddressThatChangesDuringARunIsCheckedAgain(t *testing.T) {
 
 func TestForgedAddressInAStaticInventoryClosesTheGate(t *testing.T) {
 	for name, hostname := range hostnames() {
-		rig.Subtest(t, name, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+		rig.Subtest(t, name, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 			routeByAddress(f, hostname)
 			impersonate(f, "worker2", "master1")
 			nodes, err := f.Site.Inventory.Nodes(t.Context())
@@ -232,7 +232,7 @@ func TestForgedAddressDefersOnlyItsOwnNode(t *testing.T) {
 	for name, run := range tests {
 		t.Run(name, func(t *testing.T) {
 			for name, hostname := range hostnames() {
-				rig.Subtest(t, name, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+				rig.Subtest(t, name, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 					misrouted := routeByAddress(f, hostname)
 					boots := map[string]string{}
 					for _, name := range hosts {

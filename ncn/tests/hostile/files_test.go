@@ -87,7 +87,7 @@ func TestWorkerPutsNoCodeIntoAnOrder(t *testing.T) {
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
-				n.PutText(ncn.StampFile, "order\ndebian\n12\n")
+				n.WriteFile(ncn.StampFile, "order\ndebian\n12\n")
 				var values []string
 				n.Site.Installer = orderRecorder{n.Site.Installer, &values}
 				honest := n.Site.Exec
@@ -119,7 +119,7 @@ func TestWorkerPutsNoCodeIntoAnOrder(t *testing.T) {
 func TestRebuildWithoutFilesRemovesTheStaticPodsOfAnAttacker(t *testing.T) {
 	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		const manifest = "/etc/kubernetes/manifests/backdoor.yaml"
-		n.PutText(manifest, "{kind: Pod, metadata: {name: backdoor}, spec: {containers: [{name: sh}]}}")
+		n.WriteFile(manifest, "{kind: Pod, metadata: {name: backdoor}, spec: {containers: [{name: sh}]}}")
 		time.Sleep(time.Hour)
 
 		require.NoError(t, n.Rebuild(ncn.FromBackup(ncn.NoFiles), ncn.Waive("static-pods", "compromised"),

@@ -38,7 +38,7 @@ func TestEndlessOutputOfAWorkerIsCutOff(t *testing.T) {
 	for _, command := range commands {
 		t.Run(command, func(t *testing.T) {
 			rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
-				n.PutText("/etc/kubernetes/manifests/proxy.yaml", "kind: Pod")
+				n.WriteFile("/etc/kubernetes/manifests/proxy.yaml", "kind: Pod")
 				if command == "ncn.volumes" {
 					require.NoError(t, n.Machine.AddLocalVolume("data", "/srv/data"))
 				}

@@ -49,7 +49,7 @@ func TestFirstRecommendationLeadsToAUsableCluster(t *testing.T) {
 		}},
 		{"bad image, step by step", []string{"ncn-w001"}, func(in *incident) string {
 			in.BreakBootImage(in.NewSpec(ncn.OpSetBootParameters, in.node).Image.String())
-			flow := in.FlowOf(in.node)
+			flow := in.RebuildOperations(in.node)
 			in.RunAll(in.node, flow[:slices.Index(flow, ncn.OpReboot)]...)
 			require.Error(in.T, in.run(failedJob, in.NewSpec(ncn.OpReboot, in.node)))
 			return failedJob
@@ -180,14 +180,14 @@ func TestFirstRecommendationLeadsToAUsableCluster(t *testing.T) {
 			return failedJob
 		}},
 		{"failed power-on, step by step", []string{"ncn-w001", "ncn-m002", "ncn-s001"}, func(in *incident) string {
-			flow := in.FlowOf(in.node)
+			flow := in.RebuildOperations(in.node)
 			in.RunAll(in.node, flow[:slices.Index(flow, ncn.OpReboot)]...)
 			in.breakPowerOn()
 			require.Error(in.T, in.run(failedJob, in.NewSpec(ncn.OpReboot, in.node)))
 			return failedJob
 		}},
 		{"failed power-on, step by step, the next day", []string{"ncn-w001"}, func(in *incident) string {
-			flow := in.FlowOf(in.node)
+			flow := in.RebuildOperations(in.node)
 			in.RunAll(in.node, flow[:slices.Index(flow, ncn.OpReboot)]...)
 			in.breakPowerOn()
 			require.Error(in.T, in.run(failedJob, in.NewSpec(ncn.OpReboot, in.node)))
@@ -290,7 +290,7 @@ func TestAdviceAfterARollbackSparesTheOtherNodes(t *testing.T) {
 }
 
 func TestAdviceOfABlockedJobDoesNotContinueAnUpgradeThatWasRolledBack(t *testing.T) {
-	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		in := newIncident(f, "worker1")
 		spec := in.upgradeSpec()
 		ctx, stop := context.WithCancel(t.Context())
@@ -358,7 +358,7 @@ func TestRetriesDoNotEvictPodsForever(t *testing.T) {
 	}
 
 	for name, tt := range tests {
-		rig.Subtest(t, name, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+		rig.Subtest(t, name, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 			in := newIncident(f, "worker1")
 			in.blockDrainAfterAnEviction()
 
@@ -394,7 +394,7 @@ func TestAdviceOffersARollbackOfAnImageThatDoesNotBoot(t *testing.T) {
 }
 
 func TestAdviceEndsTheLockOfARetiredNode(t *testing.T) {
-	rig.Subtest(t, "inventory of Nodes", rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Subtest(t, "inventory of Nodes", rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		in := newIncident(f, "worker1")
 		f.Site = rig.PlainSite(f.Cluster)
 		f.Site.Inventory = kube.Inventory{API: f.Kube()}
@@ -404,7 +404,7 @@ func TestAdviceEndsTheLockOfARetiredNode(t *testing.T) {
 		in.requireRecovery(blockedJob)
 	})
 
-	rig.Subtest(t, "timer", rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Subtest(t, "timer", rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		in := newIncident(f, "worker1")
 		in.failAndRetire(f.NewSpec(ncn.OpReboot, in.node))
 		timer := ncn.Timer{Site: f.Site, Name: "nightly", Spec: ncn.Spec{Op: ncn.OpReboot, Hosts: in.peers}}
@@ -420,10 +420,14 @@ func TestAdviceEndsTheLockOfARetiredNode(t *testing.T) {
 }
 
 func TestTimerDoesNotAdviseContinuingAJobOfAnotherJournal(t *testing.T) {
-	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		in := newIncident(f, "worker1")
 		f.BreakFirmware(in.node)
-		timer := ncn.Timer{Site: f.Elsewhere(), Name: "nightly", Spec: ncn.Spec{Op: ncn.OpReboot, Hosts: in.peers}}
+		timer := ncn.Timer{
+			Site: f.SiteWithOtherJournal(),
+			Name: "nightly",
+			Spec: ncn.Spec{Op: ncn.OpReboot, Hosts: in.peers},
+		}
 
 		_, err := timer.Run(t.Context())
 
@@ -436,7 +440,7 @@ func TestTimerDoesNotAdviseContinuingAJobOfAnotherJournal(t *testing.T) {
 }
 
 func TestNodeThatBootsFromItsDisksDoesNotGetTheInstallersImage(t *testing.T) {
-	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		in := newIncident(f, "worker1")
 		details, err := rig.ReadPreviewDetails(t.Context(), f.Site, f.NewSpec(ncn.OpReboot, in.node))
 		require.NoError(t, err)

@@ -63,7 +63,7 @@ func TestInterruptedJobWhoseNodeHasBootedIsNotCanceled(t *testing.T) {
 
 func TestInterruptedJobWhoseInstallerWasNeverAdmittedIsNotCanceled(t *testing.T) {
 	for _, step := range level.Sample([]string{"power-on"}, []string{"power-on", "boot-script", "install-request"}) {
-		rig.Subtest(t, step, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+		rig.Subtest(t, step, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 			in := newIncident(f, "worker1")
 			in.interruptOvernight(in.rebuildSpec(withNewImage), step)
 
@@ -104,8 +104,8 @@ func TestGoodImageIsNotBlamedAfterEachStep(t *testing.T) {
 		node   string
 		layout fakes.Layout
 	}{
-		"worker":        {"worker1", rig.PlainLayout()},
-		"master":        {"master1", rig.PlainLayout()},
+		"worker":        {"worker1", rig.KubeadmLayout()},
+		"master":        {"master1", rig.KubeadmLayout()},
 		"without a BMC": {"worker1", fakes.Layout{Kubeadm: true, NoBMC: true, Masters: 3, Workers: 3}},
 		"CSM worker":    {"ncn-w001", rig.SmallestCSM()},
 		"CSM storage":   {"ncn-s001", rig.SmallestCSM()},

@@ -54,7 +54,7 @@ func (in *incident) requireContinueFinishes() {
 	require.NoError(in.T, in.take(failedJob, first))
 	require.Less(in.T, time.Since(began), 3*time.Hour)
 	require.False(in.T, in.IsCordoned(in.node))
-	require.Empty(in.T, in.Disruptions())
+	require.Empty(in.T, in.MaintenanceLocks())
 }
 
 func TestJobDoesNotWaitForItsOwnNodeAfterAForcedUnlock(t *testing.T) {
@@ -93,7 +93,7 @@ func TestJobDoesNotWaitForItsOwnNodeAfterAForcedUnlock(t *testing.T) {
 // The cluster's invariants show that the rebuilt node takes no pods before it is verified.
 func TestJobFinishesANodeThatWasUnlockedAndUncordonedByHand(t *testing.T) {
 	for op, at := range map[ncn.Op]string{ncn.OpRebuild: "restore", ncn.OpReboot: "check"} {
-		rig.Subtest(t, string(op), rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+		rig.Subtest(t, string(op), rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 			in := newIncident(f, "worker1")
 			in.failAndUnlock(op, at)
 			f.Kubernetes().Uncordon(in.node)
@@ -104,7 +104,7 @@ func TestJobFinishesANodeThatWasUnlockedAndUncordonedByHand(t *testing.T) {
 }
 
 func TestJobFinishesANodeThatWasUnlockedAndRepairedByOtherJobs(t *testing.T) {
-	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		in := newIncident(f, "worker1")
 		in.failAndUnlock(ncn.OpRebuild, "restore")
 		f.Kubernetes().Uncordon(in.node)
@@ -117,7 +117,7 @@ func TestJobFinishesANodeThatWasUnlockedAndRepairedByOtherJobs(t *testing.T) {
 }
 
 func TestRebootHaltsAtTheCordonOfAForcedUnlock(t *testing.T) {
-	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		in := newIncident(f, "worker1")
 		in.failAndUnlock(ncn.OpReboot, "check")
 		began := time.Now()
@@ -134,10 +134,10 @@ func TestRebootHaltsAtTheCordonOfAForcedUnlock(t *testing.T) {
 
 // The rebuild has only drained the node, so it leaves the operator's cordon alone.
 func TestAdviceUncordonsANodeThatWasUnlockedBeforeItsRebuildChangedIt(t *testing.T) {
-	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		in := newIncident(f, "worker1")
 		in.interruptOvernight(f.NewSpec(ncn.OpRebuild, in.node, in.peers[0]), "drain")
-		require.NoError(t, ncn.Unlock(t.Context(), f.Elsewhere().Host(in.node), ncn.Force("urgent")))
+		require.NoError(t, ncn.Unlock(t.Context(), f.SiteWithOtherJournal().Host(in.node), ncn.Force("urgent")))
 		in.continueAndFail()
 
 		in.follow(failedJob)
@@ -148,7 +148,7 @@ func TestAdviceUncordonsANodeThatWasUnlockedBeforeItsRebuildChangedIt(t *testing
 }
 
 func TestJobHaltsIfAnAdministratorHasCordonedItsUnfinishedNode(t *testing.T) {
-	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		in := newIncident(f, "worker1")
 		in.failAndUnlock(ncn.OpReboot, "check")
 		f.Kubernetes().Uncordon(in.node)

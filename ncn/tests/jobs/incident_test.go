@@ -162,7 +162,7 @@ func (in *incident) requireRecovery(id string) {
 	for name, generation := range generations {
 		require.Equal(in.T, generation, in.Machine(name).Generation(), "%s was erased", name)
 	}
-	require.Empty(in.T, in.Disruptions())
+	require.Empty(in.T, in.MaintenanceLocks())
 	require.NoError(in.T, in.Reboot(in.otherWorker()))
 }
 

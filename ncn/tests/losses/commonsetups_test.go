@@ -143,7 +143,7 @@ func TestCommonAddOnsAskOnlyAboutData(t *testing.T) {
 // install creates the add-on's data, volumes and workloads on the node.
 func (a addOn) install(n *rig.KubeadmNode) {
 	for _, name := range a.Data {
-		n.PutText(name, "rows")
+		n.WriteFile(name, "rows")
 	}
 	for _, source := range a.Volumes {
 		addVolumeOfSource(n, source)
@@ -160,7 +160,7 @@ func (a addOn) install(n *rig.KubeadmNode) {
 			workload.HostPaths = append(workload.HostPaths, dir)
 			hasOwnFiles := dir != "/" && dir != "/var/lib/longhorn" && !strings.HasSuffix(dir, "socket")
 			if hasOwnFiles {
-				n.PutText(dir+"/state", "state")
+				n.WriteFile(dir+"/state", "state")
 			}
 		}
 		n.Cluster.Kubernetes().AddWorkload(workload)

@@ -47,7 +47,7 @@ func TestVolumeOfTopoLVMSurvivesARebuild(t *testing.T) {
 		require.Empty(t, n.PreviewDetails(n.Spec()).Losses, "Rancher's finalizer is known to be harmless")
 
 		setFinalizers(n, "wrangler.cattle.io/node", topoLVMFinalizer)
-		refusal := rig.RequireConsentError(t, n.StartJob(), "volume:db")
+		refusal := rig.RequireConsentError(t, n.RunRebuildJob(), "volume:db")
 		require.Len(t, refusal.Losses, 1)
 		require.ErrorContains(t, refusal, "--skip-node-finalize")
 		n.RequireInService(rig.NeverReinstalled)
@@ -81,7 +81,7 @@ func TestFinalizerThatAppearsAfterPlanningStopsTheRebuild(t *testing.T) {
 		addTopoLVMVolume(t, n)
 		n.AfterStep("backup", func(lifecycle.Event) { setFinalizers(n, topoLVMFinalizer) })
 
-		err := n.StartJob()
+		err := n.RunRebuildJob()
 
 		rig.RequireConsentError(t, err, "volume:db")
 		n.RequireOldSystem()

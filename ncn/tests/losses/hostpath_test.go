@@ -57,7 +57,7 @@ func TestHostPathOfAPodIsKeptOrAskedFor(t *testing.T) {
 
 				require.ErrorContains(t, rig.RequireConsentError(t, n.Rebuild(), "volume:"+hostDir), "shop/orders")
 
-				rig.BackUpOnAllNodes(n.Site, hostDir)
+				rig.SetBackupPaths(n.Site, hostDir)
 				require.Empty(t, n.PreviewDetails(n.Spec()).Losses)
 			})
 		})
@@ -93,7 +93,7 @@ func TestDrainDoesNotHideALoss(t *testing.T) {
 		require.Len(t, refusal.Losses, 1)
 		require.ErrorContains(t, refusal, "shop/orders")
 
-		rig.BackUpOnAllNodes(n.Site, hostDir)
+		rig.SetBackupPaths(n.Site, hostDir)
 		n.MustRunOps(ncn.Wipe, ncn.Reboot, ncn.Restore)
 		require.Equal(t, "rows", rig.ReadTable(n.Machine, hostDir))
 	})
@@ -109,7 +109,7 @@ func TestEvictedHostPathIsRememberedUntilTheRebuild(t *testing.T) {
 		require.NoError(t, n.RunOp(ncn.Rebuild, ncn.Accept("volume:"+hostDir, rig.Reason)))
 
 		// The new OS never had the directory.
-		n.CrashNode()
+		n.LosePower()
 		require.Empty(t, rig.RequireConsentError(t, n.RunOp(ncn.Rebuild), "unreachable").Losses)
 	})
 }
@@ -118,7 +118,7 @@ func TestBackupRemembersTheEvictedHostPathsOfADeletedNode(t *testing.T) {
 	rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
 		addCSMWriter(t, n)
 		n.MustRunOps(ncn.Drain, ncn.Backup)
-		n.CrashNode()
+		n.LosePower()
 		n.Kubernetes().RemoveNode(n.Name)
 
 		err := n.RunOp(ncn.Rebuild, ncn.Unreachable())
@@ -151,7 +151,7 @@ func TestHostPathThatAppearsBeforeTheDrainIsNotErased(t *testing.T) {
 	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		n.AfterStep("bmc-check", func(lifecycle.Event) { addWriter(n, "Deployment", hostDir) })
 
-		rig.RequireConsentError(t, n.StartJob(), "volume:"+hostDir)
+		rig.RequireConsentError(t, n.RunRebuildJob(), "volume:"+hostDir)
 		n.RequireOldSystem()
 
 		n.AfterStep("bmc-check", func(lifecycle.Event) {})
@@ -218,7 +218,7 @@ func TestDirectoryThatAStaticPodReadsDoesNotComeBackEmpty(t *testing.T) {
 
 		rig.RequireConsentError(t, n.Rebuild(), "file:"+hostDir)
 
-		rig.BackUpOnAllNodes(n.Site, hostDir)
+		rig.SetBackupPaths(n.Site, hostDir)
 		require.NoError(t, n.Rebuild())
 		require.Equal(t, "rows", rig.ReadTable(n.Machine, hostDir))
 	})

@@ -56,7 +56,7 @@ func TestRebuildIsRefusedIfAPodWouldWriteDuringTheBackup(t *testing.T) {
 				spec := n.Spec()
 				prepare(n, &spec)
 				rig.WriteTable(t, n.Machine, hostDir, "rows")
-				rig.BackUpOnAllNodes(n.Site, hostDir)
+				rig.SetBackupPaths(n.Site, hostDir)
 
 				err := n.RunAsJob(spec)
 
@@ -72,7 +72,7 @@ func TestRebuildWithAcceptedWriterRestoresItsFiles(t *testing.T) {
 	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		n.Cluster.Kubernetes().AddWorkload(ordersOn(n.Node))
 		rig.WriteTable(t, n.Machine, hostDir, "rows")
-		rig.BackUpOnAllNodes(n.Site, hostDir)
+		rig.SetBackupPaths(n.Site, hostDir)
 
 		err := n.Rebuild(ncn.Accept("in-use", rig.Reason))
 
@@ -97,7 +97,7 @@ func TestPodsThatDoNotEndangerTheBackupNeedNoConsent(t *testing.T) {
 				change(&orders)
 				n.Cluster.Kubernetes().AddWorkload(orders)
 				rig.WriteTable(t, n.Machine, hostDir, "rows")
-				rig.BackUpOnAllNodes(n.Site, hostDir)
+				rig.SetBackupPaths(n.Site, hostDir)
 
 				require.Empty(t, n.PreviewDetails(n.Spec()).Losses)
 			})
@@ -108,7 +108,7 @@ func TestPodsThatDoNotEndangerTheBackupNeedNoConsent(t *testing.T) {
 func TestWriterThatArrivesDuringTheDrainStopsTheRebuild(t *testing.T) {
 	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		rig.WriteTable(t, n.Machine, hostDir, "rows")
-		rig.BackUpOnAllNodes(n.Site, hostDir)
+		rig.SetBackupPaths(n.Site, hostDir)
 		n.AfterStep("drain", func(lifecycle.Event) { n.Cluster.Kubernetes().AddWorkload(ordersOn(n.Node)) })
 
 		rig.RequireConsentError(t, n.Rebuild(), "in-use")
@@ -120,7 +120,7 @@ func TestWipeIsRefusedIfAPodWouldWriteDuringTheBackup(t *testing.T) {
 	rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
 		n.Kubernetes().AddWorkload(ordersOn(n.Name))
 		rig.WriteTable(t, n.Machine, hostDir, "rows")
-		rig.BackUpOnAllNodes(n.Site, hostDir)
+		rig.SetBackupPaths(n.Site, hostDir)
 		n.MustRunOps(ncn.Drain)
 
 		rig.RequireConsentError(t, n.RunOp(ncn.Wipe), "in-use")
@@ -136,7 +136,7 @@ func TestWriterOfADeadNodeNeedsConsentOnlyIfItStartsBeforeTheRestore(t *testing.
 			f.PollLessOften()
 			f.Kubernetes().AddWorkload(ordersOn(node))
 			rig.WriteTable(t, f.Machine(node), hostDir, "rows")
-			rig.BackUpOnAllNodes(f.Site, hostDir)
+			rig.SetBackupPaths(f.Site, hostDir)
 			f.RunAll(node, ncn.OpBackup)
 			rig.TurnOff(t, f.Cluster, node)
 			time.Sleep(time.Hour)

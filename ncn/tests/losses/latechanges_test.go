@@ -24,7 +24,7 @@ func removeNewestBackup(t *testing.T, cluster *fakes.Cluster, node string) {
 }
 
 func readOwnFile(n *rig.KubeadmNode) string {
-	text, _ := n.Machine.ReadFile(rig.OwnFile)
+	text, _ := n.Machine.ReadFile(rig.CustomFile)
 	return string(text)
 }
 
@@ -59,11 +59,11 @@ func TestOlderBackupThanThePermitsIsAChoice(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 				older := backUpNow(n)
-				n.WriteOwnFile("newer")
+				n.WriteCustomFile("newer")
 				n.FailJobAt("restore", n.Spec())
 				removeNewestBackup(t, n.Cluster, n.Node)
 				if dies {
-					n.Die()
+					n.LosePower()
 				}
 
 				require.Contains(t, rig.RequireConsentError(t, n.ContinueJob(), "backup").Backup.Candidates, older)
@@ -106,8 +106,8 @@ func TestResumedShutdownLosesNoFile(t *testing.T) {
 		n.Cluster.OnCall(nil, nil)
 
 		time.Sleep(5 * time.Minute)
-		n.WriteOwnFile("newer")
-		n.Die()
+		n.WriteCustomFile("newer")
+		n.LosePower()
 
 		n.Site.Journal = n.Cluster.Journal()
 		require.Error(t, n.ContinueJob())
@@ -121,14 +121,14 @@ func TestResumedShutdownLosesNoFile(t *testing.T) {
 func TestFileWrittenAfterTheBackupIsKeptOrGivenUp(t *testing.T) {
 	rig.RunOnKubeadmNodes(t, func(t *testing.T, n *rig.KubeadmNode) {
 		// The job stops before erasing the change. Continuing it takes a new backup.
-		n.AfterStep("backup", func(lifecycle.Event) { n.WriteOwnFile("newer") })
-		require.Error(t, n.StartJob())
+		n.AfterStep("backup", func(lifecycle.Event) { n.WriteCustomFile("newer") })
+		require.Error(t, n.RunRebuildJob())
 		require.NoError(t, n.ContinueJob())
 		require.Equal(t, "newer", readOwnFile(n))
 
 		// With consent, it does not stop.
-		n.AfterStep("backup", func(lifecycle.Event) { n.WriteOwnFile("a line of a log") })
-		require.NoError(t, n.Rebuild(ncn.Accept("writes:"+rig.OwnFile, rig.Reason)))
+		n.AfterStep("backup", func(lifecycle.Event) { n.WriteCustomFile("a line of a log") })
+		require.NoError(t, n.Rebuild(ncn.Accept("writes:"+rig.CustomFile, rig.Reason)))
 	})
 }
 
@@ -136,9 +136,9 @@ func TestACLIsNotErasedUnasked(t *testing.T) {
 	rig.RunOnKubeadmNodes(t, func(t *testing.T, n *rig.KubeadmNode) {
 		acl := &rig.ACLRunner{Runner: n.Site.Exec}
 		n.Site.Exec = acl
-		n.AfterStep("drain", func(lifecycle.Event) { acl.File = rig.OwnFile })
+		n.AfterStep("drain", func(lifecycle.Event) { acl.File = rig.CustomFile })
 
-		require.ErrorContains(t, n.StartJob(), "(loss ID: attributes:/root/.ssh)")
+		require.ErrorContains(t, n.RunRebuildJob(), "(loss ID: attributes:/root/.ssh)")
 		require.Error(t, n.ContinueJob())
 		require.Equal(t, rig.NeverReinstalled, n.Machine.Generation())
 
@@ -164,7 +164,7 @@ func TestMountMadeAfterPlanningComesBack(t *testing.T) {
 		mount("")
 		n.AfterStep("wait-capacity", func(lifecycle.Event) { mount("/srv/data") })
 
-		require.Error(t, n.StartJob())
+		require.Error(t, n.RunRebuildJob())
 		require.Equal(t, rig.NeverReinstalled, n.Machine.Generation())
 
 		require.NoError(t, n.ContinueJob())

@@ -16,7 +16,7 @@ import (
 // addBackedUpVolume adds the volume db, and includes it in future backups. Rebuilding a dead node
 // reverts such a volume to its last backup, which is a loss if pods have used it since.
 func addBackedUpVolume(n *rig.NodeFixture) {
-	rig.BackUpOnAllNodes(n.Site, rig.ProvisionerDir)
+	rig.SetBackupPaths(n.Site, rig.ProvisionerDir)
 	rig.AddVolumeWithTable(n.T, n.Machine, "db", rig.ClaimDir)
 }
 
@@ -24,7 +24,7 @@ func TestPreviewNamesTheVolumeThatGoesBackToItsBackup(t *testing.T) {
 	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		rig.AddVolumeWithTable(t, n.Machine, "db", rig.ClaimDir)
 		rig.AddVolumeWithTable(t, n.Machine, "kept", "/srv/data/kept")
-		rig.BackUpOnAllNodes(n.Site, rig.ProvisionerDir, "/srv/data/kept")
+		rig.SetBackupPaths(n.Site, rig.ProvisionerDir, "/srv/data/kept")
 		spec := n.PrepareDeadNode()
 		time.Sleep(3 * 24 * time.Hour)
 
@@ -51,7 +51,7 @@ func TestHalfRebuiltNodeRevertsNoVolume(t *testing.T) {
 		"rebooted with the operations": (*rig.NodeFixture).ReinstallWithoutRestore,
 		"reverted already": func(n *rig.NodeFixture) {
 			n.MustRunOps(ncn.Backup)
-			n.CrashNode()
+			n.LosePower()
 			n.FailJobAt("restore", specAcceptingRevert(n))
 		},
 	}
@@ -61,7 +61,7 @@ func TestHalfRebuiltNodeRevertsNoVolume(t *testing.T) {
 			rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
 				addBackedUpVolume(n)
 				prepare(n)
-				n.CrashNode()
+				n.LosePower()
 
 				err := n.RunOp(ncn.Rebuild, ncn.Unreachable())
 
@@ -83,9 +83,9 @@ func TestRepeatedRebuildMayAcceptTheRevertAgain(t *testing.T) {
 	rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
 		addBackedUpVolume(n)
 		n.MustRunOps(ncn.Backup)
-		n.CrashNode()
+		n.LosePower()
 		n.FailJobAt("restore", specAcceptingRevert(n))
-		n.CrashNode()
+		n.LosePower()
 
 		err := n.RunOp(ncn.Rebuild, ncn.Unreachable(), rig.AcceptVolume())
 
@@ -101,7 +101,7 @@ func TestNodeThatServedAfterItsRebuildRevertsItsVolume(t *testing.T) {
 		}
 
 		n.MustRunOps(ncn.Rebuild)
-		n.CrashNode()
+		n.LosePower()
 		requireNeedsConsent()
 
 		n.Kubernetes().Cordon(n.Name, "admin")
@@ -121,9 +121,9 @@ func TestNodeThatServedAfterItsRebuildRevertsItsVolume(t *testing.T) {
 func TestNodeThatFailedAfterItsUncordonRevertsItsVolume(t *testing.T) {
 	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		rig.AddVolumeWithTable(t, n.Machine, "db", rig.ClaimDir)
-		rig.BackUpOnAllNodes(n.Site, rig.ProvisionerDir)
-		n.AfterStep("finish", func(lifecycle.Event) { n.Die() })
-		require.Error(t, n.StartJob())
+		rig.SetBackupPaths(n.Site, rig.ProvisionerDir)
+		n.AfterStep("finish", func(lifecycle.Event) { n.LosePower() })
+		require.Error(t, n.RunRebuildJob())
 
 		err := n.Rebuild()
 
@@ -134,7 +134,7 @@ func TestNodeThatFailedAfterItsUncordonRevertsItsVolume(t *testing.T) {
 func TestAcceptedRevertDoesNotCoverOtherFiles(t *testing.T) {
 	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		rig.AddVolumeWithTable(t, n.Machine, "db", rig.ClaimDir)
-		rig.BackUpOnAllNodes(n.Site, rig.ProvisionerDir)
+		rig.SetBackupPaths(n.Site, rig.ProvisionerDir)
 		older := backUpNow(n)
 		spec := n.PrepareDeadNode().WithConsent(rig.ConsentToLosses(n.Node, "volume:db"))
 		n.FailJobAt("bmc-check", spec.WithConsent(rig.ConsentToUnreachable(n.Node)))
@@ -161,7 +161,7 @@ func TestNodeThatWasUncordonedByHandRevertsItsVolume(t *testing.T) {
 				n.FailJobAt("uncordon", rig.RebuildSpec(n.Name))
 				n.Kubernetes().ChangeNode(n.Name, func(node *kube.Node) { node.Unschedulable = false })
 				time.Sleep(24 * time.Hour)
-				n.CrashNode()
+				n.LosePower()
 
 				takeOut(n)
 
@@ -181,7 +181,7 @@ func TestNodeThatWasCordonedByHandTwiceRevertsItsVolume(t *testing.T) {
 		n.FailJobAt("restore", rig.RebuildSpec(n.Name))
 		n.Kubernetes().ChangeNode(n.Name, func(node *kube.Node) { node.Unschedulable = false })
 		time.Sleep(24 * time.Hour)
-		n.CrashNode()
+		n.LosePower()
 		n.Kubernetes().Cordon(n.Name, "admin")
 
 		rig.RequireConsentError(t, n.RunOp(ncn.Rebuild, ncn.Unreachable()), "volume:db")

@@ -34,7 +34,7 @@ func TestVolumeOfAnotherNodeDoesNotBlockAFailedInstallation(t *testing.T) {
 		rig.WriteTable(t, n.Cluster.Machine("worker1"), rig.ClaimDir, "rows")
 		addVolumeWithoutAffinity(n, rig.ClaimDir)
 		n.Machine.BreakInstaller(fakes.InstallerFails)
-		require.Error(t, n.StartJob())
+		require.Error(t, n.RunRebuildJob())
 		time.Sleep(10 * time.Minute)
 
 		rig.RequireConsentError(t, n.ContinueJob(), "unreachable")
@@ -50,9 +50,9 @@ func TestRestoreOfOtherFilesNamesTheVolumesThatItLeavesOut(t *testing.T) {
 				if older := backUpNow(n); choice == "older" {
 					choice = older
 				}
-				rig.BackUpOnAllNodes(n.Site, rig.ProvisionerDir)
+				rig.SetBackupPaths(n.Site, rig.ProvisionerDir)
 				n.FailJobAt("restore", n.Spec())
-				n.WriteOwnFile("written to the new system")
+				n.WriteCustomFile("written to the new system")
 
 				err := ncn.Restore(t.Context(), n.Host(), ncn.FromBackup(choice))
 				rig.RequireConsentError(t, err, "volume:db")
@@ -68,7 +68,7 @@ func TestBackupDoesNotKeepAFileSystemBeneathAKeptMount(t *testing.T) {
 		putRootOnLVM(n, "wal")
 		changeBothDisks(n, func(system, _ *blockdev.Device) { system.Children[0].Children[2].Mount = "/srv/data/wal" })
 		rig.WriteTable(t, n.Machine, "/srv/data/wal", "rows")
-		rig.BackUpOnAllNodes(n.Site, "/srv/data/wal")
+		rig.SetBackupPaths(n.Site, "/srv/data/wal")
 
 		err := n.Rebuild()
 		requireRefusedFor(n, err, "data:/srv/data/wal")
@@ -81,7 +81,7 @@ func TestBackupDoesNotKeepAFileSystemBeneathAKeptMount(t *testing.T) {
 func TestOlderBackupDoesNotKeepTheVolumeOfANodeInService(t *testing.T) {
 	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		rig.AddVolumeWithTable(t, n.Machine, "db", rig.ClaimDir)
-		rig.BackUpOnAllNodes(n.Site, rig.ProvisionerDir)
+		rig.SetBackupPaths(n.Site, rig.ProvisionerDir)
 		older := backUpNow(n)
 		rig.WriteTable(t, n.Machine, rig.ClaimDir, "newer rows")
 
@@ -95,10 +95,10 @@ func TestOlderBackupDoesNotKeepTheVolumeOfANodeInService(t *testing.T) {
 func TestBackupOfAnEmptyDirectoryDoesNotKeepALaterVolume(t *testing.T) {
 	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		require.NoError(t, n.Machine.PutFile(rig.ClaimDir, fakes.File{Mode: fs.ModeDir | 0o755}))
-		rig.BackUpOnAllNodes(n.Site, rig.ProvisionerDir)
+		rig.SetBackupPaths(n.Site, rig.ProvisionerDir)
 		backUpNow(n)
 		rig.AddVolumeWithTable(t, n.Machine, "db", rig.ClaimDir)
-		n.Die()
+		n.LosePower()
 
 		err := n.RebuildDeadNode(ncn.EraseDisks(rig.WWNOf(n.System)))
 
@@ -117,7 +117,7 @@ func TestChoiceOfNoFilesNamesAllThatOnlyTheBackupHas(t *testing.T) {
 			rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 				prepare(n)
 				rig.WriteTable(t, n.Machine, "/srv/db", "rows")
-				rig.BackUpOnAllNodes(n.Site, "/srv/db")
+				rig.SetBackupPaths(n.Site, "/srv/db")
 				n.FailJobAt("restore", n.Spec())
 
 				choice := rig.ConsentToBackup(n.Node, ncn.NoFiles)
@@ -133,7 +133,7 @@ func TestChoiceOfNoFilesNamesAllThatOnlyTheBackupHas(t *testing.T) {
 func TestChoiceOfNoFilesIgnoresTheVolumeOfAnotherNode(t *testing.T) {
 	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		addVolumeWithoutAffinity(n, "/srv/db")
-		rig.BackUpOnAllNodes(n.Site, "/srv/db")
+		rig.SetBackupPaths(n.Site, "/srv/db")
 		n.FailJobAt("restore", n.Spec())
 
 		err := n.UpdateJob(n.Spec().WithConsent(rig.ConsentToBackup(n.Node, ncn.NoFiles)))

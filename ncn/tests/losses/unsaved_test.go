@@ -22,15 +22,15 @@ const (
 func TestUnsavedFilesAreBackedUpDisposableOrAccepted(t *testing.T) {
 	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		rig.WriteTable(t, n.Machine, databaseDir, "rows")
-		n.PutText("/home/ann/.npm/index", "cache")
-		n.PutText("/srv/www[1]/page", "text")
-		n.PutText("/srv/data/kept", "on another disk")
-		n.PutText("/opt/lock", "")
+		n.WriteFile("/home/ann/.npm/index", "cache")
+		n.WriteFile("/srv/www[1]/page", "text")
+		n.WriteFile("/srv/data/kept", "on another disk")
+		n.WriteFile("/opt/lock", "")
 
 		requireRefusedFor(n, n.Rebuild(), databaseLoss, "data:/home/ann", "data:/srv/www[1]")
 		require.Equal(t, []string{"/home/ann", `/srv/www\[1]`, databaseDir}, n.PreviewDetails(n.Spec()).UnsavedPaths)
 
-		rig.BackUpOnAllNodes(n.Site, databaseDir)
+		rig.SetBackupPaths(n.Site, databaseDir)
 		n.Site.DisposablePaths = []string{"~/.npm"}
 		require.NoError(t, n.Rebuild(ncn.Accept("data:/srv/www[1]", rig.Reason)))
 		require.Equal(t, "rows", rig.ReadTable(n.Machine, databaseDir))
@@ -70,8 +70,8 @@ func TestAcceptedLocationMayGrowButANewOneStopsTheRun(t *testing.T) {
 	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		rig.WriteTable(t, n.Machine, databaseDir, "rows")
 		n.AfterStep("backup", func(lifecycle.Event) {
-			n.PutText(databaseDir+"/wal/1", "more rows")
-			n.PutText("/opt/late/table", "rows")
+			n.WriteFile(databaseDir+"/wal/1", "more rows")
+			n.WriteFile("/opt/late/table", "rows")
 		})
 		spec := n.Spec().WithConsent(rig.ConsentToLosses(n.Node, databaseLoss))
 
@@ -117,13 +117,13 @@ func TestEtcdDataIsDisposableOnlyOnAMember(t *testing.T) {
 	for node, want := range lossesByNode {
 		t.Run(node, func(t *testing.T) {
 			rig.RunOnKubeadmNode(t, node, rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
-				n.PutText("/var/lib/etcd/member/snap/db", "keys")
-				n.PutText("/opt/etcd/member/snap/db", "keys")
+				n.WriteFile("/var/lib/etcd/member/snap/db", "keys")
+				n.WriteFile("/opt/etcd/member/snap/db", "keys")
 
 				require.Equal(t, want, listLossIDs(n))
 
 				if n.Role() == ncn.Master {
-					n.PutText("/etc/kubernetes/manifests/etcd.yaml",
+					n.WriteFile("/etc/kubernetes/manifests/etcd.yaml",
 						"{metadata: {name: etcd}, spec: {containers: [{command: [etcd, --data-dir=/opt/etcd]}]}}")
 					require.NotContains(t, listLossIDs(n), "data:/opt/etcd")
 				}
@@ -135,11 +135,11 @@ func TestEtcdDataIsDisposableOnlyOnAMember(t *testing.T) {
 func TestOlderBackupDoesNotCoverAPathThatWasAddedLater(t *testing.T) {
 	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		rig.WriteTable(t, n.Machine, databaseDir, "rows")
-		n.PutText("/srv/www/page", "text")
-		rig.BackUpOnAllNodes(n.Site, "/srv/www")
+		n.WriteFile("/srv/www/page", "text")
+		rig.SetBackupPaths(n.Site, "/srv/www")
 		older := backUpNow(n)
 
-		rig.BackUpOnAllNodes(n.Site, databaseDir)
+		rig.SetBackupPaths(n.Site, databaseDir)
 		requireRefusedFor(n, n.Rebuild(ncn.FromBackup(older)), databaseLoss)
 
 		dead := n.PrepareDeadNode()
@@ -200,10 +200,10 @@ func TestDeadNodeIsJudgedByItsLastScanAndTheCurrentSettings(t *testing.T) {
 	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		rig.WriteTable(t, n.Machine, databaseDir, "rows")
 		rig.AddVolumeWithTable(t, n.Machine, "db", rig.ClaimDir)
-		n.PutText("/srv/www/page", "text")
+		n.WriteFile("/srv/www/page", "text")
 		n.Site.DisposablePaths = []string{"/srv/www"}
 		spec := n.PrepareDeadNode()
-		rig.BackUpOnAllNodes(n.Site, databaseDir) // too late for the last backup
+		rig.SetBackupPaths(n.Site, databaseDir) // too late for the last backup
 
 		requireRefusedFor(n, n.PreviewDetails(spec).Err, databaseLoss, "volume:db")
 
@@ -219,7 +219,7 @@ func TestDeadNodeAsksOnlyUntilItsFilesAreErased(t *testing.T) {
 			rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 				rig.WriteTable(t, n.Machine, databaseDir, "rows")
 				n.FailJobAt(step, n.Spec().WithConsent(rig.ConsentToLosses(n.Node, databaseLoss)))
-				n.Die()
+				n.LosePower()
 
 				err := n.RebuildDeadNode(ncn.EraseDisks(rig.WWNOf(n.System)))
 
@@ -237,7 +237,7 @@ func TestDeadNodeMayHaveRefilledAnErasedLocation(t *testing.T) {
 	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		rig.WriteTable(t, n.Machine, databaseDir, "rows")
 		require.NoError(t, n.Rebuild(ncn.Accept(databaseLoss, rig.Reason)))
-		n.Die()
+		n.LosePower()
 
 		err := n.RebuildDeadNode(ncn.EraseDisks(rig.WWNOf(n.System)))
 
@@ -279,7 +279,7 @@ func TestEditorAndViewerStateNeedsNoConsent(t *testing.T) {
 		for _, name := range []string{
 			".viminfo", ".config/htop/htoprc", ".selected_editor", ".local/share/nano/search_history",
 		} {
-			n.PutText("/root/"+name, "state\n")
+			n.WriteFile("/root/"+name, "state\n")
 		}
 
 		require.NoError(t, n.Rebuild())

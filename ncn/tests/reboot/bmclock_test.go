@@ -33,7 +33,7 @@ func TestLockedBMC(t *testing.T) {
 		f.Site.Power = power.Guard(f.Site.Power, f.Locks())
 		f.LockBMC("ncn-w001", "alice", "firmware update")
 
-		err := rig.PlanAndRunRebuild(t.Context(), f.Cluster, f.Site, nil)
+		err := rig.PlanAndRunRebuild(t.Context(), f.Cluster, f.Site.Host("ncn-w001"), nil)
 
 		requireBlockedByLock(t, f, err)
 		var state *lifecycle.StateError
@@ -44,7 +44,7 @@ func TestLockedBMC(t *testing.T) {
 	rig.Subtest(t, "after the plan", rig.CSM(fakes.CSM12), func(t *testing.T, f *rig.Fixture) {
 		f.Site.Power = power.Guard(f.Site.Power, f.Locks())
 
-		err := rig.PlanAndRunRebuild(t.Context(), f.Cluster, f.Site, func() {
+		err := rig.PlanAndRunRebuild(t.Context(), f.Cluster, f.Site.Host("ncn-w001"), func() {
 			f.LockBMC("ncn-w001", "alice", "firmware update")
 		})
 
@@ -56,7 +56,7 @@ func TestLockedBMC(t *testing.T) {
 		site := f.Site
 		site.Power = power.Fallback(power.Guard(site.Power, f.Locks()), power.Guard(site.Power, f.Locks()))
 
-		err := rig.PlanAndRunRebuild(t.Context(), f.Cluster, site, nil)
+		err := rig.PlanAndRunRebuild(t.Context(), f.Cluster, site.Host("ncn-w001"), nil)
 
 		requireBlockedByLock(t, f, err)
 	})
@@ -65,7 +65,7 @@ func TestLockedBMC(t *testing.T) {
 		f.Site.Power = power.Guard(f.Site.Power, f.Locks())
 		f.LockBMC("ncn-w002", "alice", "firmware update")
 
-		require.NoError(t, rig.PlanAndRunRebuild(t.Context(), f.Cluster, f.Site, nil))
+		require.NoError(t, rig.PlanAndRunRebuild(t.Context(), f.Cluster, f.Site.Host("ncn-w001"), nil))
 	})
 }
 
@@ -106,7 +106,7 @@ func TestUnusableBMC(t *testing.T) {
 		rig.Subtest(t, name+", before the plan", rig.CSM(fakes.CSM12), func(t *testing.T, f *rig.Fixture) {
 			tt.arrange(f.Cluster)
 
-			err := rig.PlanAndRunRebuild(t.Context(), f.Cluster, f.Site, nil)
+			err := rig.PlanAndRunRebuild(t.Context(), f.Cluster, f.Site.Host("ncn-w001"), nil)
 
 			require.ErrorContains(t, err, tt.wantErr)
 			require.ErrorIs(t, err, tt.kind)
@@ -115,7 +115,12 @@ func TestUnusableBMC(t *testing.T) {
 		})
 
 		rig.Subtest(t, name+", after the plan", rig.CSM(fakes.CSM12), func(t *testing.T, f *rig.Fixture) {
-			err := rig.PlanAndRunRebuild(t.Context(), f.Cluster, f.Site, func() { tt.arrange(f.Cluster) })
+			err := rig.PlanAndRunRebuild(
+				t.Context(),
+				f.Cluster,
+				f.Site.Host("ncn-w001"),
+				func() { tt.arrange(f.Cluster) },
+			)
 
 			require.ErrorContains(t, err, tt.wantErr)
 			requireUntouched(t, f, node)

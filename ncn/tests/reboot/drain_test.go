@@ -320,7 +320,7 @@ func TestCordonOfAFailedRebuildGoesWithTheNext(t *testing.T) {
 			require.NoError(t, err)
 			return engine.Run(t.Context(), plan, engine.WithJournal(f.Journal()))
 		}
-		f.Fail(fakes.PowerSetBoot.On("ncn-w001").After(rig.TriedOverrides), lifecycle.Denied)
+		f.Fail(fakes.PowerSetBoot.On("ncn-w001").After(rig.OverrideWritesBeforeErase), lifecycle.Denied)
 		require.Error(t, run())
 		require.True(t, rig.KubeNode(t, f.Kubernetes(), "ncn-w001").Unschedulable)
 
@@ -356,7 +356,10 @@ func TestFailedRebuildAndTheCordon(t *testing.T) {
 		},
 		"after the wipe": {
 			fault: func(cluster *fakes.Cluster) {
-				cluster.Fail(fakes.PowerSetBoot.On("ncn-w001").After(rig.TriedOverrides).Times(50), lifecycle.Denied)
+				cluster.Fail(
+					fakes.PowerSetBoot.On("ncn-w001").After(rig.OverrideWritesBeforeErase).Times(50),
+					lifecycle.Denied,
+				)
 			},
 			kind: lifecycle.Denied, cordoned: true,
 		},

@@ -82,7 +82,7 @@ func TestKillEnumerationOfAKubeadmSite(t *testing.T) {
 			switch {
 			case site.hasBuildFlag:
 				twin := fakes.NewCluster(t, scenario.layout).Machine(scenario.host) // has the same disk IDs
-				scenario.opts = []ncn.Option{ncn.Accept(rig.DataDiskOf(twin), rig.Reason)}
+				scenario.opts = []ncn.Option{ncn.Accept(rig.DataDiskLossID(twin), rig.Reason)}
 			case site.noBMC && role == ncn.Master:
 				scenario.opts = []ncn.Option{ncn.Accept("restart", rig.Reason)}
 			}

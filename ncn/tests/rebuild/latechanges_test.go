@@ -97,7 +97,7 @@ func TestLateChangesToTheNodeSurviveAnInterruptedRebuild(t *testing.T) {
 	}
 
 	for name, tt := range level.SampleNamed(t, tests, "killed without a Node", "failed with a new Node") {
-		rig.Subtest(t, name, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+		rig.Subtest(t, name, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 			f.PollLessOften()
 			change, requireKept := prepareLateChanges(f, "worker1")
 			f.After("drain", change)
@@ -132,7 +132,7 @@ func TestLateChangesToTheNodeSurviveAnInterruptedRebuild(t *testing.T) {
 }
 
 func TestChangesToTheNodeWhileNoProgramRunsSurviveTheRebuild(t *testing.T) {
-	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		f.PollLessOften()
 		change, requireKept := prepareLateChanges(f, "worker1")
 		require.Error(t, f.InterruptAfter("drain", ncn.OpRebuild, "worker1"))

@@ -29,7 +29,7 @@ func TestOperations(t *testing.T) {
 		site := cluster.Site()
 		host := site.Host("ncn-w001")
 		machine := cluster.Machine("ncn-w001")
-		keys := rig.ReadFile(t, cluster, "/root/.ssh/authorized_keys")
+		keys := rig.ReadFile(t, cluster, "ncn-w001", "/root/.ssh/authorized_keys")
 
 		require.NoError(t, ncn.Backup(t.Context(), host))
 		list, err := backup.List(t.Context(), site.Backups, "ncn-w001")
@@ -51,13 +51,13 @@ func TestOperations(t *testing.T) {
 
 		require.NoError(t, ncn.Reboot(t.Context(), host))
 		require.Equal(t, rig.ReinstalledOnce, machine.Generation())
-		require.NotEqual(t, keys, rig.ReadFile(t, cluster, "/root/.ssh/authorized_keys"))
+		require.NotEqual(t, keys, rig.ReadFile(t, cluster, "ncn-w001", "/root/.ssh/authorized_keys"))
 
 		require.NoError(t, ncn.Disarm(t.Context(), host))
 		require.False(t, rig.IsArmed(t, cluster, "ncn-w001"))
 
 		require.NoError(t, ncn.Restore(t.Context(), host))
-		require.Equal(t, keys, rig.ReadFile(t, cluster, "/root/.ssh/authorized_keys"))
+		require.Equal(t, keys, rig.ReadFile(t, cluster, "ncn-w001", "/root/.ssh/authorized_keys"))
 
 		runs, err := cluster.Journal().Find(t.Context(), journal.Query{Target: host.Name})
 		require.NoError(t, err)
@@ -195,7 +195,7 @@ func TestBMCOfAnotherMachine(t *testing.T) {
 			return ncn.Reboot(ctx, s.Host("ncn-w001"))
 		},
 		"rebuild": func(ctx context.Context, cluster *fakes.Cluster, s *ncn.Site) error {
-			return rig.PlanAndRunRebuild(ctx, cluster, s, nil)
+			return rig.PlanAndRunRebuild(ctx, cluster, s.Host("ncn-w001"), nil)
 		},
 	}
 
@@ -244,7 +244,7 @@ func TestWrongImageIsNoticed(t *testing.T) {
 			return nil
 		})
 
-		err := rig.PlanAndRunRebuild(t.Context(), cluster, cluster.Site(), nil)
+		err := rig.PlanAndRunRebuild(t.Context(), cluster, cluster.Site().Host("ncn-w001"), nil)
 
 		require.ErrorIs(t, err, lifecycle.Incomplete)
 		require.ErrorContains(t, err, "ncn-images/k8s/0.9.9")
@@ -264,7 +264,7 @@ func TestNodeThatWasNotInstalledIsNoticed(t *testing.T) {
 			return nil
 		})
 
-		err := rig.PlanAndRunRebuild(t.Context(), cluster, cluster.Site(), nil)
+		err := rig.PlanAndRunRebuild(t.Context(), cluster, cluster.Site().Host("ncn-w001"), nil)
 
 		require.ErrorIs(t, err, lifecycle.Incomplete)
 		require.ErrorContains(t, err, "booted its old system")
@@ -357,7 +357,7 @@ func TestNoSecretInTheJournal(t *testing.T) {
 		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 1})
 		cluster.RegisterSecret("private key of ncn-w001")
 
-		err := rig.PlanAndRunRebuild(t.Context(), cluster, cluster.Site(), nil)
+		err := rig.PlanAndRunRebuild(t.Context(), cluster, cluster.Site().Host("ncn-w001"), nil)
 
 		require.NoError(t, err)
 	})

@@ -54,7 +54,7 @@ func TestWipeStopsAtAHeldDisk(t *testing.T) {
 					}
 					return disks
 				})
-				before := rig.SignaturesOf(cluster)
+				before := rig.SignaturesOf(cluster, "ncn-w001")
 				host := rig.DrainByHand(t, cluster, cluster.Site().Host("ncn-w001"))
 
 				err := ncn.Wipe(t.Context(), host, ncn.Worker)
@@ -63,7 +63,7 @@ func TestWipeStopsAtAHeldDisk(t *testing.T) {
 				require.ErrorContains(t, err, "no disk was erased")
 				require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(err))
 
-				after := rig.SignaturesOf(cluster)
+				after := rig.SignaturesOf(cluster, "ncn-w001")
 				for _, name := range []string{"/dev/sdc", "/dev/sdd", "/dev/sde", "/dev/sde1"} {
 					require.NotEmpty(t, after[name], name)
 					require.Equal(t, before[name], after[name], name)
@@ -87,10 +87,12 @@ func TestRebuildStopsWhereADiskIsTaken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 2, Erase: time.Minute})
 		addTwoDisks(cluster)
-		holdLastDisk := rig.ChangeDisks(cluster, func(disks []*blockdev.Device) []*blockdev.Device {
-			disks[4].Held = true
-			return disks
-		})
+		holdLastDisk := func() {
+			cluster.Machine("ncn-w001").ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
+				disks[4].Held = true
+				return disks
+			})
+		}
 		cluster.OnCall(nil, func(c fakes.Call) error {
 			if c.Name == "ncn.wipe-start" { // the first disk is erased after a minute, the last after three
 				time.AfterFunc(90*time.Second, holdLastDisk)
@@ -98,12 +100,12 @@ func TestRebuildStopsWhereADiskIsTaken(t *testing.T) {
 			return nil
 		})
 
-		err := rig.PlanAndRunRebuild(t.Context(), cluster, cluster.Site(), nil)
+		err := rig.PlanAndRunRebuild(t.Context(), cluster, cluster.Site().Host("ncn-w001"), nil)
 
 		require.ErrorContains(t, err, "/dev/sde2 is not erased")
 		require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(err))
 
-		left := rig.SignaturesOf(cluster)
+		left := rig.SignaturesOf(cluster, "ncn-w001")
 		require.NotEmpty(t, left["/dev/sde"])
 		require.Empty(t, left["/dev/sdd"])
 		_, erased, _ := strings.Cut(err.Error(), "erased before that: ")
@@ -128,7 +130,7 @@ func TestWipeErasesAll(t *testing.T) {
 
 		require.NoError(t, err)
 		for _, name := range []string{"/dev/sdc", "/dev/sdd", "/dev/sde", "/dev/sde1"} {
-			require.Empty(t, rig.SignaturesOf(cluster)[name], name)
+			require.Empty(t, rig.SignaturesOf(cluster, "ncn-w001")[name], name)
 		}
 	})
 }
@@ -162,8 +164,8 @@ func TestWipeLVMOnArray(t *testing.T) {
 		err := ncn.Wipe(t.Context(), host, ncn.Worker)
 
 		require.NoError(t, err)
-		require.Empty(t, rig.SignaturesOf(cluster)["/dev/sdc"])
-		require.NotContains(t, rig.SignaturesOf(cluster), "/dev/md1")
+		require.Empty(t, rig.SignaturesOf(cluster, "ncn-w001")["/dev/sdc"])
+		require.NotContains(t, rig.SignaturesOf(cluster, "ncn-w001"), "/dev/md1")
 	})
 }
 
@@ -211,11 +213,11 @@ func TestWipeWorkersOfEachRelease(t *testing.T) {
 				err := ncn.Wipe(t.Context(), host, ncn.Worker)
 
 				require.NoError(t, err)
-				require.Empty(t, rig.SignaturesOf(cluster)["/dev/sdc"])
-				require.NotContains(t, rig.SignaturesOf(cluster), "/dev/sdc1")
+				require.Empty(t, rig.SignaturesOf(cluster, "ncn-w001")["/dev/sdc"])
+				require.NotContains(t, rig.SignaturesOf(cluster, "ncn-w001"), "/dev/sdc1")
 
-				require.NoError(t, rig.PlanAndRunRebuild(t.Context(), cluster, cluster.Site(), nil))
-				require.Equal(t, "xfs", rig.SignaturesOf(cluster)["/dev/sdc2"])
+				require.NoError(t, rig.PlanAndRunRebuild(t.Context(), cluster, cluster.Site().Host("ncn-w001"), nil))
+				require.Equal(t, "xfs", rig.SignaturesOf(cluster, "ncn-w001")["/dev/sdc2"])
 			})
 		})
 	}
@@ -295,14 +297,14 @@ func TestAnotherMachineRefusesItsWipe(t *testing.T) {
 			}
 			return nil
 		}, nil)
-		before := rig.SignaturesOf(cluster)
+		before := rig.SignaturesOf(cluster, "ncn-w001")
 		host := rig.DrainByHand(t, cluster, cluster.Site().Host("ncn-w001"))
 
 		err := ncn.Wipe(t.Context(), host, ncn.Worker)
 
 		require.ErrorIs(t, err, lifecycle.Incomplete)
 		require.ErrorContains(t, err, "nothing was erased: this machine's xname is x9000c0s1b0n0")
-		require.Equal(t, before, rig.SignaturesOf(cluster))
+		require.Equal(t, before, rig.SignaturesOf(cluster, "ncn-w001"))
 		require.False(t, rig.IsArmed(t, cluster, "ncn-w001"))
 	})
 }
@@ -390,7 +392,7 @@ func TestWipeRefusesTruncatedDiskList(t *testing.T) {
 			site := cluster.Site()
 			cut := &truncatingRunner{Runner: site.Exec, after: lines}
 			site.Exec = cut
-			before := rig.SignaturesOf(cluster)
+			before := rig.SignaturesOf(cluster, "ncn-w001")
 			host := rig.DrainByHand(t, cluster, site.Host("ncn-w001"))
 
 			err := ncn.Wipe(t.Context(), host, ncn.Worker)
@@ -401,7 +403,7 @@ func TestWipeRefusesTruncatedDiskList(t *testing.T) {
 				return
 			}
 			require.ErrorIs(t, err, lifecycle.Incomplete, "%d lines", lines)
-			require.Equal(t, before, rig.SignaturesOf(cluster), "%d lines", lines)
+			require.Equal(t, before, rig.SignaturesOf(cluster, "ncn-w001"), "%d lines", lines)
 		})
 	}
 }

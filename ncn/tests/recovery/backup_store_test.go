@@ -141,7 +141,7 @@ func TestDeadStorageNodeGetsAllPathsOfItsBackup(t *testing.T) {
 		require.NoError(t, n.Machine.PutFile(file, fakes.File{Mode: 0o600, Data: []byte("irreplaceable")}))
 		n.MustRunOps(ncn.Backup)
 		n.WriteFileNow("newer than the backup")
-		n.CrashNode()
+		n.LosePower()
 
 		require.NoError(t, n.RunOp(ncn.Rebuild, ncn.Unreachable()))
 
@@ -155,7 +155,7 @@ func TestDeadStorageNodeGetsAllPathsOfItsBackup(t *testing.T) {
 func TestRetentionKeepsTheOnlyBackupWithFiles(t *testing.T) {
 	tests := map[string]func(*rig.NodeFixture){
 		"attempts on a dead node": func(n *rig.NodeFixture) {
-			n.CrashNode()
+			n.LosePower()
 			failRebuildAt(n, "boot-device", ncn.Unreachable())
 		},
 		"backups of a node that was not restored": func(n *rig.NodeFixture) {
@@ -188,7 +188,7 @@ func TestRetentionKeepsTheOnlyBackupWithFiles(t *testing.T) {
 func TestRecordWithoutFilesIsNoBackupToChoose(t *testing.T) {
 	rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
 		n.MustRunOps(ncn.Backup)
-		n.CrashNode()
+		n.LosePower()
 		n.FailJobAt("boot-device", ncn.Spec{Op: ncn.OpRebuild, Consent: rig.ConsentToUnreachable(n.Name)})
 		record, err := backup.Latest(t.Context(), n.Backups(), n.Name)
 		require.NoError(t, err)

@@ -39,7 +39,7 @@ func TestNewBackupStoreDoesNotReturnAnUnrestoredNode(t *testing.T) {
 		},
 		"dead node": func(n *rig.NodeFixture) {
 			n.MustRunOps(ncn.Backup)
-			n.CrashNode()
+			n.LosePower()
 			failRebuildAt(n, "restore", ncn.Unreachable())
 		},
 	}
@@ -56,7 +56,7 @@ func TestNewBackupStoreDoesNotReturnAnUnrestoredNode(t *testing.T) {
 					}
 					require.ErrorAs(t, n.RunOp(ncn.Rebuild), new(*ncn.ConsentError))
 					require.Contains(t, n.RequireBackupChoice(ncn.Restore), ncn.CurrentFiles)
-					require.Equal(t, ncn.OpRestore, rig.RepairsOf(t, n.Site, n.Name)[0].Repair)
+					require.Equal(t, ncn.OpRestore, rig.ProblemsOf(t, n.Site, n.Name)[0].Repair)
 					n.MustRunOps(ncn.Backup)
 				}
 
@@ -84,7 +84,7 @@ func TestStorageNodeWhoseBackupIsLostReturnsOnlyByForce(t *testing.T) {
 	rig.RunOnNode(t, fakes.CSM16, "ncn-s002", func(t *testing.T, n *rig.NodeFixture) {
 		n.WriteFileNow("mine")
 		n.MustRunOps(ncn.Backup)
-		n.CrashNode()
+		n.LosePower()
 		failRebuildAt(n, "restore", ncn.Unreachable())
 		replaceStore(t, n.Site)
 

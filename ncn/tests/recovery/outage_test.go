@@ -32,7 +32,7 @@ func requireStoppedAfterOutageTimeout(t *testing.T, err error, outageStart time.
 
 func TestOutageTimeoutIsTheTotalWhenTheLockTableCannotBeWritten(t *testing.T) {
 	for name, breakCalls := range outages {
-		rig.Subtest(t, name, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+		rig.Subtest(t, name, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 			f.PollLessOften()
 			f.Site.Timeouts.Outage = outageTimeout
 			var start time.Time
@@ -51,7 +51,7 @@ func TestOutageTimeoutIsTheTotalWhenTheLockTableCannotBeWritten(t *testing.T) {
 // The join waits for an hour before it fails.
 func TestOutageTimeoutIncludesTheWaitOfTheStep(t *testing.T) {
 	for name, breakCalls := range outages {
-		rig.Subtest(t, name, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+		rig.Subtest(t, name, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 			f.PollLessOften()
 			f.Site.Timeouts.Outage = outageTimeout
 			var start time.Time

@@ -46,7 +46,7 @@ func TestContinueFinishesANodeThatCameUpLate(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, rig.ReinstalledOnce, n.Machine.Generation())
 		require.Equal(t, "mine", n.ReadFile())
-		require.Empty(t, rig.RepairsOf(t, n.Site, n.Name))
+		require.Empty(t, rig.ProblemsOf(t, n.Site, n.Name))
 	})
 }
 
@@ -72,7 +72,7 @@ func TestContinueAsksBeforeItErasesAnInstallationThatNobodyHasSeen(t *testing.T)
 	rig.RunOnNodes(t, rig.WorkerAndMaster(), func(t *testing.T, n *rig.NodeFixture) {
 		id := timeOutAtBoot(n)
 		n.WriteFileNow("written while the node served")
-		n.CrashNode()
+		n.LosePower()
 
 		rig.RequireConsentError(t, n.ContinueJob(n.Jobs(), id), "unreachable")
 		require.Equal(t, rig.ReinstalledOnce, n.Machine.Generation())
@@ -146,7 +146,7 @@ func TestContinuedRebootRepeatsTheFailedActionOfItsSecondBoot(t *testing.T) {
 		n.Site.Actions = []ncn.Action{action}
 		id := n.FailToDisarmAfterWipe()
 		n.MustRunOps(ncn.Restore, ncn.PostRebuild)
-		n.CrashNode()
+		n.LosePower()
 
 		require.Error(t, n.ContinueJob(n.Jobs(), id))
 		require.NoError(t, n.ContinueJob(n.Jobs(), id))
@@ -159,7 +159,7 @@ func TestContinuedRebootRepeatsTheFailedActionOfItsSecondBoot(t *testing.T) {
 func TestContinuedRebootRepeatsTheFailedCleanupOfARebuildsAction(t *testing.T) {
 	rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
 		var cleanup failingOnce
-		work := rig.OwnFixedSteps(
+		work := rig.FixedSteps(
 			[]lifecycle.Step{{ID: "do", Effect: lifecycle.Idempotent, Do: func(context.Context) error { return nil }}},
 			lifecycle.Step{ID: "undo", Effect: lifecycle.Idempotent, Do: cleanup.do},
 		)
@@ -252,7 +252,7 @@ func TestResumedRunDoesNotEraseALaterInstallation(t *testing.T) {
 					time.Sleep(rig.Month)
 					n.WriteFileNow("newest")
 					if state == "off" {
-						n.CrashNode()
+						n.LosePower()
 					}
 
 					requireNoWritesBy(n, func() { require.Error(t, n.Jobs().Execute(t.Context(), id)) })
@@ -280,7 +280,7 @@ func TestResumedRunDoesNotEraseAnInstallationMadeByHand(t *testing.T) {
 					rig.InstallByHand(t, n.Cluster, n.Name)
 					n.WriteFileNow("newest")
 					if state == "off" {
-						n.CrashNode()
+						n.LosePower()
 					}
 
 					err := n.Jobs().Execute(t.Context(), id)
@@ -312,7 +312,7 @@ func TestRebootOfAnArmedNodeNeedsThePermitOfAWipe(t *testing.T) {
 				n.MustRunOps(ncn.Backup, ncn.Drain)
 				rig.ArmByHand(t, n.Cluster, n.Name)
 				if isOff {
-					n.CrashNode()
+					n.LosePower()
 				}
 
 				require.ErrorIs(t, n.RequireRefused(ncn.Reboot), lifecycle.Precondition)
@@ -327,7 +327,7 @@ func TestPermitOfAWipeEndsWithTheNextBoot(t *testing.T) {
 		n.MustRunOps(ncn.Drain, ncn.Wipe)
 		rig.InstallByHand(t, n.Cluster, n.Name)
 		rig.ArmByHand(t, n.Cluster, n.Name)
-		n.CrashNode()
+		n.LosePower()
 
 		require.ErrorIs(t, n.RequireRefused(ncn.Reboot), lifecycle.Precondition)
 	})
@@ -337,7 +337,7 @@ func TestDamagedPermitPermitsNothing(t *testing.T) {
 	rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
 		n.WriteFileNow("mine")
 		n.MustRunOps(ncn.Drain, ncn.Wipe)
-		n.CrashNode()
+		n.LosePower()
 		fakeaccess.ClusterOf(n.Cluster).CorruptObjects("ncn-permits/")
 
 		require.ErrorIs(t, n.RequireRefused(ncn.Reboot), lifecycle.Precondition)
@@ -367,7 +367,7 @@ func TestCanceledRebuildDoesNotCallAnIntactNodeErased(t *testing.T) {
 		require.Error(t, err)
 		require.Equal(t, rig.NeverReinstalled, n.Machine.Generation())
 		require.NotContains(t, strings.Join(messages, "\n"), "erased")
-		require.Equal(t, ncn.OpPowerOn, rig.RepairsOf(t, n.Site, n.Name)[0].Repair)
+		require.Equal(t, ncn.OpPowerOn, rig.ProblemsOf(t, n.Site, n.Name)[0].Repair)
 	})
 }
 
@@ -412,7 +412,7 @@ func TestDeadStorageNodeWithoutSystemDisksIsNotBooted(t *testing.T) {
 		t.Run(string(release), func(t *testing.T) {
 			rig.RunOnNode(t, release, "ncn-s002", func(t *testing.T, n *rig.NodeFixture) {
 				n.MustRunOps(ncn.Backup)
-				n.CrashNode()
+				n.LosePower()
 				removeSystemDisks(n)
 
 				err := n.RequireRefused(ncn.Rebuild, append(opts, ncn.Unreachable())...)
@@ -428,7 +428,7 @@ func TestDeadStorageNodeWithoutSystemDisksIsNotBooted(t *testing.T) {
 func TestResumedRecordOfAWipeIsNoSightOfTheDisks(t *testing.T) {
 	rig.RunOnNode(t, fakes.CSM12, "ncn-s002", func(t *testing.T, n *rig.NodeFixture) {
 		id := n.KillJobAfter("wipe", rig.RebuildSpec(n.Name))
-		n.CrashNode()
+		n.LosePower()
 		time.Sleep(rig.Month)
 		removeSystemDisks(n)
 
@@ -514,7 +514,7 @@ func TestWipedNodeThatMayHaveServedNeedsConsent(t *testing.T) {
 				rig.TurnOn(t, n.Cluster, n.Name)
 				time.Sleep(rig.Month)
 				n.WriteFileNow("newest")
-				n.CrashNode()
+				n.LosePower()
 
 				err := n.ContinueJob(n.Jobs(), id)
 
@@ -536,7 +536,7 @@ func TestPermitIsNotGrantedAfterABootSincePlanning(t *testing.T) {
 
 			rig.InstallByHand(t, n.Cluster, n.Name)
 			n.ServeForAMonth() // writes "newest"
-			n.CrashNode()
+			n.LosePower()
 
 			err := n.Jobs().Execute(t.Context(), id)
 
@@ -548,14 +548,14 @@ func TestPermitIsNotGrantedAfterABootSincePlanning(t *testing.T) {
 	t.Run("reboot after wipe", func(t *testing.T) {
 		rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
 			n.MustRunOps(ncn.Drain, ncn.Wipe)
-			n.CrashNode()
+			n.LosePower()
 			plan, err := rig.PlanHost(t.Context(), n.Site.Host(n.Name), ncn.OpReboot, ncn.Worker)
 			require.NoError(t, err)
 
 			rig.InstallByHand(t, n.Cluster, n.Name)
 			rig.ArmByHand(t, n.Cluster, n.Name) // as the wipe left it
 			n.ServeForAMonth()                  // writes "newest"
-			n.CrashNode()
+			n.LosePower()
 
 			err = rig.RunPlan(t.Context(), n.Site, plan)
 
@@ -631,7 +631,7 @@ func TestStalledRunDoesNotEraseALaterInstallation(t *testing.T) {
 		rig.InstallByHand(t, n.Cluster, n.Name)
 		rig.ArmByHand(t, n.Cluster, n.Name) // as the run has left it
 		n.WriteFileNow("newest")
-		n.CrashNode()
+		n.LosePower()
 
 		close(proceed)
 		err := <-ended

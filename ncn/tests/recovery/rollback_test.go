@@ -75,7 +75,7 @@ func TestRollbackAfterTheRebuildOfADeadNodeSkipsNoImage(t *testing.T) {
 	rig.RunOnNode(t, fakes.CSM12, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
 		require.NoError(t, installVersion(n, "0.1.110", n.Name))
 		time.Sleep(12 * rig.Month)
-		n.CrashNode()
+		n.LosePower()
 		require.NoError(t, n.RunOp(ncn.Rebuild, ncn.Unreachable(), ncn.Image("ncn-images/k8s", "0.1.113")))
 
 		n.MustRunOps(ncn.Rollback)

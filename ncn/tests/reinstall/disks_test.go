@@ -20,7 +20,7 @@ func TestDisksOfACanceledRebuildAreNotErasedLater(t *testing.T) {
 			rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 				n.CancelAfter(step)
 				require.Error(t, n.Rebuild(ncn.EraseDisks(rig.WWNOf(n.System), rig.WWNOf(n.Data)), rig.AcceptData()))
-				n.Die()
+				n.LosePower()
 
 				rig.RequireConsentError(t, n.RebuildDeadNode(), "disks")
 
@@ -34,7 +34,7 @@ func TestDisksOfACanceledRebuildAreNotErasedLater(t *testing.T) {
 func TestDataDiskOfADeadNodeNeedsConsent(t *testing.T) {
 	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		require.NoError(t, ncn.Backup(t.Context(), n.Host()))
-		n.Die()
+		n.LosePower()
 		both := ncn.EraseDisks(rig.WWNOf(n.System), rig.WWNOf(n.Data))
 
 		require.ErrorIs(t, n.RebuildDeadNode(both), lifecycle.Precondition)
@@ -48,7 +48,7 @@ func TestDataDiskOfADeadNodeNeedsConsent(t *testing.T) {
 func TestDeadNodeWithoutABMCMustHaveItsBoard(t *testing.T) {
 	rig.RunOnKubeadmNode(t, "worker2", rig.WithoutBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		require.NoError(t, ncn.Backup(t.Context(), n.Host()))
-		n.Die()
+		n.LosePower()
 		n.Machine.ReplaceBoard()
 		disks := ncn.EraseDisks(rig.WWNOf(n.System))
 
@@ -59,7 +59,7 @@ func TestDeadNodeWithoutABMCMustHaveItsBoard(t *testing.T) {
 		require.Equal(t, rig.NeverReinstalled, n.Machine.Generation())
 
 		time.Sleep(time.Hour)
-		n.Die()
+		n.LosePower()
 		require.NoError(t, n.RebuildDeadNode(disks, ncn.Accept("board", "replaced today")))
 		n.RequireInService(rig.ReinstalledOnce)
 	})

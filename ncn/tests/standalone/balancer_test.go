@@ -96,7 +96,7 @@ func listRebooted(f *rig.Fixture) (hosts []string) {
 func requireAllInService(t *testing.T, f *rig.Fixture, b *balancer) {
 	t.Helper()
 	require.Empty(t, b.out)
-	require.Empty(t, f.Disruptions())
+	require.Empty(t, f.MaintenanceLocks())
 }
 
 // collectWarnings returns the list to which the site's runs add their warnings.

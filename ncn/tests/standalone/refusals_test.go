@@ -45,7 +45,7 @@ func TestKubernetesNodeIsNeverDisruptedUndrained(t *testing.T) {
 	mistakes = append(mistakes, settings{hasKube: true}, settings{role: ncn.Standalone, hasKube: true})
 
 	for _, mistake := range mistakes {
-		rig.Subtest(t, fmt.Sprintf("%+v", mistake), rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+		rig.Subtest(t, fmt.Sprintf("%+v", mistake), rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 			f.Site.Inventory = lifecycle.StaticInventory{{Name: "worker1", Role: mistake.role, BMC: "worker1-bmc"}}
 
 			if mistake.hasLockFile {
@@ -233,7 +233,7 @@ func TestLoginWithoutRootIsRefusedBeforeAnyChange(t *testing.T) {
 		require.ErrorIs(t, f.Reboot("host1"), lifecycle.Denied)
 
 		require.Zero(t, lb.leaves)
-		require.Empty(t, f.Disruptions())
+		require.Empty(t, f.MaintenanceLocks())
 	})
 }
 

@@ -18,7 +18,12 @@ import (
 // nodeOfEachRole returns one node of each role, with a cluster that contains it.
 func nodeOfEachRole() map[string]fakes.Layout {
 	return map[string]fakes.Layout{
-		"host1": sshOnly(2), "worker1": rig.PlainLayout(), "master2": rig.PlainLayout(), "ncn-s002": rig.SmallestCSM(),
+		"host1": sshOnly(
+			2,
+		),
+		"worker1":  rig.KubeadmLayout(),
+		"master2":  rig.KubeadmLayout(),
+		"ncn-s002": rig.SmallestCSM(),
 	}
 }
 
@@ -56,7 +61,7 @@ func TestNodeRejoinsAfterAStepByStepRebuild(t *testing.T) {
 			f.PollLessOften()
 			lb := addBalancer(f.Site)
 
-			f.RunAll(node, f.FlowOf(node)...)
+			f.RunAll(node, f.RebuildOperations(node)...)
 
 			require.Positive(t, lb.leaves)
 			requireAllInService(t, f, lb)
@@ -94,7 +99,7 @@ func TestForcedUnlockLeavesTheNodeOutAndSaysSo(t *testing.T) {
 			err := ncn.Unlock(t.Context(), f.Site.Host(node), ncn.Force("retired"))
 
 			require.NoError(t, err)
-			require.Empty(t, f.Disruptions())
+			require.Empty(t, f.MaintenanceLocks())
 			require.True(t, lb.out[node])
 			require.Contains(t, strings.Join(*warnings, "\n"), "rejoin")
 		})
@@ -171,7 +176,7 @@ func TestFailedRejoinIsRetriedWithoutAReboot(t *testing.T) {
 			lb := addBalancer(f.Site)
 			lb.isDown = true
 			require.Error(t, f.Reboot(node, ncn.WithID("patch")))
-			require.Len(t, f.Disruptions(), 1)
+			require.Len(t, f.MaintenanceLocks(), 1)
 			boot := f.Machine(node).BootID()
 
 			lb.isDown = false
@@ -192,11 +197,11 @@ func TestProgramWithoutTheActionCannotUnlockTheNode(t *testing.T) {
 			lb.isDown = true
 			require.Error(t, f.Reboot(node))
 			lb.isDown = false
-			otherProgram := f.Elsewhere()
+			otherProgram := f.SiteWithOtherJournal()
 			otherProgram.Actions = nil
 
 			require.Error(t, ncn.Unlock(t.Context(), otherProgram.Host(node)))
-			require.Len(t, f.Disruptions(), 1)
+			require.Len(t, f.MaintenanceLocks(), 1)
 
 			require.NoError(t, f.Run(ncn.OpUnlock, node))
 			requireAllInService(t, f, lb)
@@ -237,7 +242,7 @@ func TestAbandonedNodeStaysOutIfAnEarlierReturnedActionFails(t *testing.T) {
 		require.Error(t, f.Reboot("host1"))
 
 		require.True(t, lb.out["host1"])
-		require.Equal(t, []string{"start", "rejoin"}, f.Disruptions()[0].Actions)
+		require.Equal(t, []string{"start", "rejoin"}, f.MaintenanceLocks()[0].Actions)
 	})
 }
 
@@ -258,13 +263,13 @@ func TestAbandonedRepairLeavesAnUnhealthyNodeOut(t *testing.T) {
 			require.Error(t, f.Reboot("host1"))
 
 			require.True(t, lb.out["host1"])
-			require.Len(t, f.Disruptions(), 1)
+			require.Len(t, f.MaintenanceLocks(), 1)
 		})
 	}
 }
 
 func TestWorkerIsUncordonedBeforeItRejoinsAfterAnAbandonedDrain(t *testing.T) {
-	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		f.AddFailingCheck(ncn.Shutdown, "worker1")
 		tookPods := false
 		rejoin := f.AddAction("rejoin", ncn.Returned, func(context.Context, ncn.Task) error {
@@ -275,7 +280,7 @@ func TestWorkerIsUncordonedBeforeItRejoinsAfterAnAbandonedDrain(t *testing.T) {
 		require.Error(t, f.Reboot("worker1", rejoin))
 
 		require.True(t, tookPods)
-		require.Empty(t, f.Disruptions())
+		require.Empty(t, f.MaintenanceLocks())
 	})
 }
 
@@ -307,7 +312,7 @@ func TestScriptRunsAlthoughItsCheckPassedAtPlanning(t *testing.T) {
 func TestOneShotStepIsRejected(t *testing.T) {
 	rig.Run(t, sshOnly(1), func(t *testing.T, f *rig.Fixture) {
 		oneShot := lifecycle.Step{Effect: lifecycle.OneShot, Do: func(context.Context) error { return nil }}
-		work := rig.OwnFixedSteps([]lifecycle.Step{oneShot})
+		work := rig.FixedSteps([]lifecycle.Step{oneShot})
 		f.Site.Actions = []ncn.Action{rig.AlwaysAction("rejoin", ncn.Returned, work)}
 
 		require.ErrorIs(t, f.Reboot("host1"), lifecycle.Invalid)

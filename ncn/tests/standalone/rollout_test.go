@@ -121,7 +121,7 @@ func TestProgramsWithSeparateJournalsShareTheLimit(t *testing.T) {
 			errs := make([]error, len(hosts))
 			var programs sync.WaitGroup
 			for i, host := range hosts {
-				site := f.Elsewhere()
+				site := f.SiteWithOtherJournal()
 				programs.Go(func() { errs[i] = ncn.Reboot(t.Context(), site.Host(host)) })
 			}
 			programs.Wait()

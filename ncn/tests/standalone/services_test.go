@@ -79,10 +79,10 @@ func TestLaterRunsUseTheFirstBaseline(t *testing.T) {
 			return f.Reboot("host1", ncn.WithAction("update", nil), ncn.WithID("patch"))
 		},
 		"a repair with another journal": func(ctx context.Context, f *rig.Fixture) error {
-			return ncn.Reboot(ctx, f.Elsewhere().Host("host1"))
+			return ncn.Reboot(ctx, f.SiteWithOtherJournal().Host("host1"))
 		},
 		"an unlock with another journal": func(ctx context.Context, f *rig.Fixture) error {
-			return ncn.Unlock(ctx, f.Elsewhere().Host("host1"))
+			return ncn.Unlock(ctx, f.SiteWithOtherJournal().Host("host1"))
 		},
 		"a validation": func(ctx context.Context, f *rig.Fixture) error {
 			return ncn.Validate(ctx, f.Site.Host("host1"))
@@ -261,7 +261,7 @@ func TestRebootOfAWipedNodeRejectsTheServicesCheck(t *testing.T) {
 }
 
 func TestWorkerHasNoServicesCheckByDefault(t *testing.T) {
-	rig.Run(t, rig.PlainLayout(), func(t *testing.T, f *rig.Fixture) {
+	rig.Run(t, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		require.NoError(t, f.Reboot("worker1", addUpdate(f, addRedis(f, "worker1").damage)))
 	})
 }

@@ -65,10 +65,10 @@ func TestRebuildOnBlankDisksAsksToGiveUpTheOSDs(t *testing.T) {
 	rig.Run(t, rig.CSM(fakes.CSM16), func(t *testing.T, f *rig.Fixture) {
 		n := backUpStorageNode(f)
 		n.ReplaceDisks()
-		before := rig.ListOSDs(n.Cluster)
+		before := rig.OSDSignatures(n.Machine)
 
 		require.ErrorContains(t, n.RunOp(ncn.Rebuild, ncn.Unreachable()), "loss ID: osds")
-		require.Equal(t, before, rig.ListOSDs(n.Cluster))
+		require.Equal(t, before, rig.OSDSignatures(n.Machine))
 
 		require.NoError(t, n.RunOp(ncn.Rebuild, ncn.Unreachable(), rig.DestroyOSDs()))
 		n.RequireInService("mine")
@@ -145,7 +145,7 @@ func TestLostOSDsAreCheckedAgainBeforeTheyAreDestroyed(t *testing.T) {
 			rig.Run(t, rig.CSM(fakes.CSM16), func(t *testing.T, f *rig.Fixture) {
 				n := backUpStorageNode(f)
 				n.ReplaceDisks()
-				before := rig.ListOSDs(n.Cluster)
+				before := rig.OSDSignatures(n.Machine)
 				hasWritten := func(step string) bool {
 					return slices.ContainsFunc(n.Calls(), func(c fakes.Call) bool { return c.By.Step == step })
 				}
@@ -162,7 +162,7 @@ func TestLostOSDsAreCheckedAgainBeforeTheyAreDestroyed(t *testing.T) {
 				require.Equal(t, after == "arm", hasWritten("arm"))
 				require.False(t, hasWritten("power-on"))
 				require.False(t, rig.IsArmed(t, n.Cluster, n.Name))
-				require.Equal(t, before, rig.ListOSDs(n.Cluster))
+				require.Equal(t, before, rig.OSDSignatures(n.Machine))
 			})
 		})
 	}
@@ -204,7 +204,7 @@ func TestUnreachableStorageNodeOfAnOldImageIsTurnedOnOnlyByForce(t *testing.T) {
 
 		require.NoError(t, n.RunOp(ncn.PowerCycle), "the node responds")
 		require.NoError(t, n.RunOp(ncn.PowerOn), "the node is on already")
-		n.CrashNode()
+		n.LosePower()
 
 		for _, operation := range []rig.Operation{ncn.PowerOn, ncn.Reboot, ncn.PowerCycle} {
 			require.ErrorIs(t, n.RequireRefused(operation), ncn.ErrBootRisksOSDs)
@@ -223,7 +223,7 @@ func TestUnreachableStorageNodeOfAnOldImageIsTurnedOnOnlyByForce(t *testing.T) {
 	for name, operation := range map[string]rig.Operation{"power on": ncn.PowerOn, "reboot": ncn.Reboot} {
 		rig.Subtest(t, "new image, "+name, rig.CSM(fakes.CSM16), func(t *testing.T, f *rig.Fixture) {
 			n := backUpStorageNode(f)
-			n.CrashNode()
+			n.LosePower()
 
 			err := n.RunOp(operation)
 
@@ -234,7 +234,7 @@ func TestUnreachableStorageNodeOfAnOldImageIsTurnedOnOnlyByForce(t *testing.T) {
 
 func TestSecondRebuildKeepsCephFilesThatSurvivedTheFirst(t *testing.T) {
 	rebuildUnreachableNode := func(n *rig.NodeFixture) {
-		n.CrashNode()
+		n.LosePower()
 		require.NoError(n.T, n.RunOp(ncn.Rebuild, ncn.Unreachable()))
 	}
 	tests := map[string]struct {
@@ -263,7 +263,7 @@ func TestSecondRebuildKeepsCephFilesThatSurvivedTheFirst(t *testing.T) {
 			n := backUpStorageNode(f)
 			time.Sleep(time.Hour)
 			n.WriteFile("newer")
-			n.CrashNode()
+			n.LosePower()
 			n.FailJobAt(tt.firstFailsAt, ncn.Spec{Op: ncn.OpRebuild, Consent: rig.ConsentToUnreachable(n.Name)})
 
 			tt.finish(n)

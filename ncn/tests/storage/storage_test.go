@@ -40,7 +40,7 @@ func TestRebuildStorage(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				cluster := newThreeStorageCluster(t)
-				before := rig.ListOSDs(cluster)
+				before := rig.OSDSignatures(cluster.Machine("ncn-s001"))
 				keyring, err := cluster.Machine("ncn-s001").ReadFile(osdKeyring)
 				require.NoError(t, err)
 				cluster.OnCall(nil, func(c fakes.Call) error {
@@ -54,7 +54,7 @@ func TestRebuildStorage(t *testing.T) {
 				cluster.OnCall(nil, nil)
 
 				require.Equal(t, rig.ReinstalledOnce, cluster.Machine("ncn-s001").Generation())
-				require.Equal(t, before, rig.ListOSDs(cluster))
+				require.Equal(t, before, rig.OSDSignatures(cluster.Machine("ncn-s001")))
 				require.Equal(t, "HEALTH_OK\n", cephHealth(cluster))
 				restored, err := cluster.Machine("ncn-s001").ReadFile(osdKeyring)
 				require.NoError(t, err)
