@@ -36,7 +36,7 @@ func Run(run func(name string, f func(TB)), start func(TB) Store) {
 	}{
 		{"empty", (*journalSuite).testEmptyJournal},
 		{"append and read", (*journalSuite).testAppendAndRead},
-		{"callers may change returned records", (*journalSuite).testRecordsAreCopies},
+		{"callers own the returned slice", (*journalSuite).testRecordsAreCopies},
 		{"large record", (*journalSuite).testLargeRecord},
 		{"newest run first", (*journalSuite).testNewestRunFirst},
 		{"find by target, kind and state", (*journalSuite).testFindFilters},
