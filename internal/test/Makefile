@@ -62,8 +62,8 @@ release-rehearsal: ## Try go get, go install and the release archive
 
 ##@ With real software (needs root on Debian 12, and installs packages)
 
-# RUN selects tests like the -run flag of go test. For a target with a TEST, it selects subtests of that test.
-RUN =
+# RUN selects tests like the -run flag of go test. If a target has only one test, RUN selects its subtests.
+export RUN =
 
 # LEVEL=full adds the tests that take minutes each.
 LEVEL = normal
@@ -81,47 +81,28 @@ else
 endif
 
 standalone: ## Update and reboot three nginx containers behind HAProxy
-standalone: TEST = TestStandalone
-standalone: IMAGES = standalone
+	bash clustertest/cgroup.sh bash clustertest/run.sh TestStandalone standalone.sh
 
 kubelets: ## Reboot three Kubernetes workers in containers
-kubelets: TEST = TestKubelets
-kubelets: IMAGES = kubelets
+	bash clustertest/cgroup.sh bash clustertest/run.sh TestKubelets kubelets.sh
 
 control-plane: ## Reboot three kubeadm masters in containers
-control-plane: TEST = TestMasters
-control-plane: IMAGES = masters
+	bash clustertest/cgroup.sh bash clustertest/run.sh TestMasters masters.sh
 
 vm-reboot: ## Reboot two Kubernetes workers in virtual machines
-vm-reboot: TEST = TestCluster
-vm-reboot: IMAGES = cluster
+	bash clustertest/run.sh TestCluster cluster.sh
 
 vm-rebuild: ## Rebuild a worker with FAI and kubeadm
-vm-rebuild: TEST = TestReinstall
+	bash clustertest/run.sh TestReinstall reinstall.sh
 
 vm-databases: ## Rebuild a worker that runs PostgreSQL and Redis
-vm-databases: TEST = TestDatabases
-vm-databases: EXTRA_IMAGES = databases
+	bash clustertest/run.sh TestDatabases reinstall.sh databases.sh
 
 vm-raid-worker: ## Rebuild a worker with UEFI and a RAID1 of NVMe disks
-vm-raid-worker: TEST = TestServerWorker
-vm-raid-worker: EXTRA_IMAGES = server
+	bash clustertest/run.sh TestServerWorker reinstall.sh server.sh
 
 vm-raid-master: ## Rebuild a master with a RAID1 of NVMe disks
-vm-raid-master: TEST = TestServerMaster
-vm-raid-master: EXTRA_IMAGES = server
-
-# IMAGES and EXTRA_IMAGES name the scripts that build the guests. The test runs in new network and PID namespaces.
-vm-rebuild vm-databases vm-raid-worker vm-raid-master: IMAGES = reinstall
-standalone kubelets control-plane: IN_CGROUP = bash clustertest/cgroup.sh
-ISOLATE = setpriv --pdeathsig KILL unshare --net --pid --mount-proc --kill-child env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin
-
-standalone kubelets control-plane vm-reboot vm-rebuild vm-databases vm-raid-worker vm-raid-master:
-	images=$$(bash clustertest/$(IMAGES).sh) && \
-		extra=$(if $(EXTRA_IMAGES),$$(bash clustertest/$(EXTRA_IMAGES).sh)) && \
-		$(WITH_TEMP_DIR) && $(GO) build -o "$$dir" $(ROOT)/examples/ncnctl && \
-		$(IN_CGROUP) $(GO_TEST) -v -run '^$(TEST)$$$(if $(RUN),/($(RUN)))' -exec "$(ISOLATE) TMPDIR=$$dir" \
-		./clustertest -images "$$images" -extra-images "$$extra" -ncnctl "$$dir/ncnctl" | $(REPORT)
+	bash clustertest/run.sh TestServerMaster reinstall.sh server.sh
 
 vm-csm-rebuild: ## Rebuild CSM nodes with real disks, IPMI and network boot
 	bash vmtest/images.sh
@@ -137,9 +118,11 @@ vm-mutants: ## Put back the known bugs that only real disks reveal
 ROUNDS = 3
 BOOTING = 100000
 NODES = 5000
-FIGURES = grep -E -e 'SKIP|FAIL|panic' -e
-bench: export LIFECYCLE_TEST_LEVEL = full
 
+# Keeps failures, and the lines that match the pattern that follows it.
+FIGURES = grep -E -e 'SKIP|FAIL|panic' -e
+
+bench: export LIFECYCLE_TEST_LEVEL = full
 bench: bench-scale ## Run all benchmarks (needs root, and installs packages)
 	bash itest/install.sh
 	bash bench/install.sh

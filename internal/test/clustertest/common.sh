@@ -1,4 +1,4 @@
-# Sourced by the scripts that build images. Their results lie in the user's cache, under hashes of the inputs.
+# Sourced by the scripts that build images. They store their results in the user's cache, under hashes of the inputs.
 
 conda=(kubernetes-server=1.34.3 kubernetes-node=1.34.3 etcd=3.4.16)
 # Debian's mirrors drop a package revision at the next point release, so the pins name upstream

@@ -38,8 +38,8 @@ tar -C "$root" -c . | zstd -q -1 -o "$out/base.tar.zst"
 
 make_control_plane "$out/control-plane"
 
-# The old system lies on two copies of old-disk. Its first boot makes them a mirror, because the
-# host's kernel may lack RAID. The metadata 1.0 lie behind the file system.
+# The old system is on two copies of old-disk. Its first boot makes them a mirror, because the
+# host's kernel may lack RAID. Version 1.0 metadata is stored after the file system.
 uuid=01d00000-0000-4000-8000-000000000001
 install /dev/stdin "$root/etc/initramfs-tools/scripts/local-top/mirror" <<'END'
 #!/bin/sh
@@ -70,7 +70,7 @@ mkfs.vfat -C "$work/esp" 65536 >/dev/null
 mmd -i "$work/esp" ::EFI ::EFI/BOOT
 mcopy -i "$work/esp" "$root/tmp/grub.efi" ::EFI/BOOT/BOOTX64.EFI
 
-# The scene writes the partition table for its firmware: 64 MiB for EFI at 1 MiB, and then the root.
+# The test writes the partition table for its firmware: 64 MiB for EFI at 1 MiB, and then the root.
 truncate -s 3G "$out/old-disk"
 dd if="$root/usr/lib/grub/i386-pc/boot.img" of="$out/old-disk" bs=440 count=1 conv=notrunc status=none
 dd if="$root/tmp/core.img" of="$out/old-disk" bs=512 seek=1 conv=notrunc status=none

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Makes what the virtual node boots (kernel, initrd and filesystem.squashfs), and prints the directory that holds them. The directory
-# lies in the user's cache, under a hash of everything that it and the installed node are made from. A second run only looks.
-# With --look nothing is made, and nothing is printed when there are no images.
+# Builds the kernel, initrd and filesystem.squashfs of the virtual node, and prints their directory. The directory is in
+# the user's cache, under a hash of all inputs, so a second run builds nothing.
+# With --look, the script only prints the directory, if it exists.
 set -euo pipefail
 cd "$(dirname "$0")"
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/ncnkit-lifecycle
@@ -41,7 +41,7 @@ if [ ! -e "$debian/boot" ]; then
   work=$(mktemp -d "$debian.XXXX")
   mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Created-By: Packages' 'Codename: bookworm' | head -n 1)
   debootstrap --variant=minbase --include="$packages" bookworm "$work/root" "$mirror" >&2
-  # The kernel for clouds lacks SATA.
+  # The cloud kernel has no SATA driver.
   kernel=$(apt-cache depends linux-image-amd64 | sed -n 's/.*Depends: \(linux-image-6.*\)/\1/p' | tail -n 1)
   (cd "$work" && "${apt[@]}" download "$kernel" && dpkg-deb --extract "$kernel"_*.deb kernel)
   mkdir -p "$work/root/usr/lib/modules"
@@ -60,7 +60,7 @@ mkdir -p "$tree"/{proc,sys,dev,run,tmp,mnt,root,sysroot,var/lib,var/log,etc/{ssh
   "$tree"/opt/cray/tests/install/ncn/{suites,vars}
 ln -s usr/bin usr/sbin usr/lib usr/lib64 "$tree"
 
-# Programs with the libraries that they name; busybox is the rest. A small system boots in half the time.
+# Copy these programs with their libraries; busybox provides the rest. A small system boots in half the time.
 programs='bash perl awk sed grep find tar gzip lsblk blkid wipefs blockdev mount umount findmnt mountpoint unshare setsid flock
   losetup mkfs.fat mkfs.xfs mke2fs mdadm lvm dmsetup cryptsetup sgdisk eject kmod udevadm curl ip sshd ssh-keygen ps stat dd cp mv rm cat ls
   ln mkdir chmod chown date sha256sum sort uniq head tail cut tr tee sleep sync df mktemp readlink timeout env id base64 touch'

@@ -1,4 +1,4 @@
-# Makes the old system a master, with files that only its site knows of. Needs $token and $key.
+# Makes the old system a master, with some site-specific files. Needs $token and $key.
 set -e
 ctr --namespace k8s.io images import /srv/images.tar
 install -D -m 640 /dev/stdin /etc/site-audit/policy.yaml <<END
