@@ -27,6 +27,7 @@ func (f checkFlags) addToSpec(spec *ncn.Spec) error {
 	if len(f.Set) > 0 && len(spec.Actions)+len(spec.Checks) == 0 {
 		return lifecycle.Invalid.Errorf("--set has no action or check to apply to; specify --action or --check")
 	}
+
 	for _, uses := range [][]ncn.Use{spec.Actions, spec.Checks} {
 		for i := range uses {
 			uses[i].Params = parseJSONOrTextValues(f.Set)
@@ -59,6 +60,7 @@ func (f restartFlags) addToSpec(spec *ncn.Spec) error {
 	if !f.NoDrain {
 		return nil
 	}
+
 	policy := kube.Policy{Default: kube.Rule{Action: kube.Skip}}
 	if d := spec.Drain; d != nil {
 		if len(d.Namespaces) > 0 || d.GracePeriod != nil || d.EmptyDir != nil {

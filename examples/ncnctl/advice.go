@@ -16,37 +16,40 @@ import (
 // jobErrorWithAdvice returns the command's error, with advice and an exit code, for a job in state
 // s. runErr is the result of running the job, if this process ran it.
 func (a *app) jobErrorWithAdvice(s job.Status, runErr error) error {
-	f := &commandError{err: s.Err(), help: a.renderAdvice(s)}
+	failure := &commandError{err: s.Err(), help: a.renderAdvice(s)}
 	if s.State == lifecycle.StateOpen {
-		f.err, f.result = runErr, describeOpenJob(s, runErr)
+		failure.err = runErr
+		failure.result = describeOpenJob(s, runErr)
 	}
-	if f.err == nil {
+	if failure.err == nil {
 		return nil
 	}
 
-	if stuck := (*kube.StuckError)(nil); errors.As(errors.Join(runErr, f.err), &stuck) {
-		f.help.Details = append(f.help.Details, a.suggest("drain", stuck.Node, "--dry-run"))
+	if stuck, ok := errors.AsType[*kube.StuckError](errors.Join(runErr, failure.err)); ok {
+		failure.help.Details = append(failure.help.Details, a.suggest("drain", stuck.Node, "--dry-run"))
 	}
-	f.help = f.help.WithNext(a.suggest("show", s.ID))
-	f.selectReportedHost(s)
-	if s.Halted != "" && f.host == "" {
-		f.suggestedLimit = s.SuggestedLimit
+	failure.help = failure.help.WithNext(a.suggest("show", s.ID))
+	failure.selectReportedHost(s)
+	if s.Halted != "" && failure.host == "" {
+		failure.suggestedLimit = s.SuggestedLimit
 	}
 
 	allRefused := countHostsInState(s, job.HostRefused) == len(listFailedHosts(s))
 	switch {
 	case s.State == lifecycle.StateOpen && hasRemedy(s, job.RemedyOtherProgram):
-		f.code, f.result = exitFailed, "Only another program can continue job "+s.ID+"."
+		failure.code = exitFailed
+		failure.result = "Only another program can continue job " + s.ID + "."
 	case anyHostNeedsAttention(s):
-		f.code, f.result = exitNeedsAttention, needsAttention
-	case exitCodeForError(f.err) == exitDeferred:
+		failure.code = exitNeedsAttention
+		failure.result = needsAttention
+	case exitCodeForError(failure.err) == exitDeferred: // keep that code, even if some nodes are done
 	case countHostsInState(s, job.HostDone) > 0:
-		f.code = exitPartial
+		failure.code = exitPartial
 	case s.State != lifecycle.StateOpen && allRefused: // the error has the exit code of the refusal
 	default:
-		f.code = exitFailed
+		failure.code = exitFailed
 	}
-	return f
+	return failure
 }
 
 // selectReportedHost selects the node that a job's error reports on. The job's table shows the
@@ -58,6 +61,7 @@ func (e *commandError) selectReportedHost(s job.Status) {
 		e.host = deferred[0].Name
 		e.cause = e.host + ": " + describeHostProgress(deferred[0])
 	}
+
 	i := slices.IndexFunc(s.Hosts, func(h job.HostStatus) bool { return h.Name == e.host })
 	if i < 0 {
 		return
@@ -65,10 +69,11 @@ func (e *commandError) selectReportedHost(s job.Status) {
 
 	h := s.Hosts[i]
 	e.nodes = []ncn.NodePreview{{Node: h.Name, Losses: advice.Losses(h)}}
+	isComputeUpgrade := s.Kind == (crus.Spec{}).JobKind()
 	switch {
-	case s.Kind == (crus.Spec{}).JobKind() && crus.HasBegunReboot(h):
+	case isComputeUpgrade && crus.HasBegunReboot(h):
 		e.state = "The reboot of " + h.Name + " has started, but its upgrade is not finished."
-	case s.Kind == (crus.Spec{}).JobKind() && h.Attempts <= 1:
+	case isComputeUpgrade && h.Attempts <= 1:
 		e.state = h.Name + " was not rebooted."
 	default:
 		e.spared = describeSpared(s, h)
@@ -77,8 +82,10 @@ func (e *commandError) selectReportedHost(s job.Status) {
 
 // describeSpared returns what the job has provably not done to a node: "rebooted", "erased" or "".
 func describeSpared(s job.Status, h job.HostStatus) string {
+	if !endedBeforeDisruption(h) {
+		return ""
+	}
 	switch op := ncn.Op(s.Operation); {
-	case !endedBeforeDisruption(h):
 	case op == ncn.OpReboot:
 		return "rebooted"
 	case op.Erases():
@@ -106,8 +113,8 @@ func mayBeDisrupted(h job.HostStatus) bool {
 
 // reportedHostOf returns the node whose cause printFailure prints for err, or "".
 func reportedHostOf(err error) string {
-	if f, ok := errors.AsType[*commandError](err); ok {
-		return f.host
+	if failure, ok := errors.AsType[*commandError](err); ok {
+		return failure.host
 	}
 	return ""
 }

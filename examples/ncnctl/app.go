@@ -22,13 +22,13 @@ import (
 // app holds the state that all commands share: flags, standard streams, the site and stop signals.
 type app struct {
 	globalFlags
-	name          string     // of the command
-	args          []string   // as they were typed
+	name          string     // the selected command, such as "bootsrv serve"
+	args          []string   // the arguments as the user typed them
 	site          *site.Site // nil until a command needs it
 	canAsk        bool       // stdin is a terminal
 	stdout        *console
 	stderr        *console
-	lines         *bufio.Reader // of stdin
+	lines         *bufio.Reader // reads stdin
 	isInteractive bool          // stderr is a terminal that can move its cursor
 	env           func(string) string
 
@@ -44,8 +44,10 @@ type app struct {
 func newApp(g globalFlags, args []string, stdin io.Reader, stdout, stderr io.Writer, env func(string) string) *app {
 	g.Actor = cmp.Or(g.Actor, osUser(), "unknown user")
 	if file := implicitSite(env); file != "" && g.Site == "" {
-		g.Site, args = file, append([]string{"--site", file}, args...)
+		g.Site = file
+		args = append([]string{"--site", file}, args...)
 	}
+
 	pipeClosed := make(chan struct{}, 1)
 	return &app{
 		globalFlags:   g,
@@ -90,23 +92,14 @@ func (a *app) openSite() (*site.Site, error) {
 	if a.site != nil {
 		return a.site, nil
 	}
-	var s *site.Site
+
 	path, err := a.findSiteFile()
-	if err == nil {
-		s, err = site.Load(path)
-	}
 	if err != nil {
-		help := advice.NextRetry(a.formatOriginalCommand(), "after correcting the file")
-		if pathErr, ok := errors.AsType[*os.PathError](err); ok && pathErr.Path == path && os.IsPermission(pathErr) {
-			help = advice.Next("sudo " + a.formatOriginalCommand())
-			help.Hints = []string{"To use a site file of your own, pass --site FILE."}
-		} else if _, statErr := os.Stat(path); statErr != nil {
-			help = advice.Next("ncnctl init --help")
-			help.Alternatives = [][]advice.Command{
-				{{Line: "ncnctl --site FILE …", Remark: "for a fake cluster, see docs/reference/lab.md"}},
-			}
-		}
-		return nil, &commandError{err: err, help: help}
+		return nil, a.siteErrorWithAdvice(path, err)
+	}
+	s, err := site.Load(path)
+	if err != nil {
+		return nil, a.siteErrorWithAdvice(path, err)
 	}
 
 	s.NCN.Actor = a.Actor
@@ -121,6 +114,25 @@ func (a *app) openSite() (*site.Site, error) {
 	return s, nil
 }
 
+// siteErrorWithAdvice adds advice for a site file that is unreadable, missing or invalid.
+func (a *app) siteErrorWithAdvice(path string, err error) error {
+	if pathErr, ok := errors.AsType[*os.PathError](err); ok && pathErr.Path == path && os.IsPermission(pathErr) {
+		help := advice.Next("sudo " + a.formatOriginalCommand())
+		help.Hints = []string{"To use a site file of your own, pass --site FILE."}
+		return &commandError{err: err, help: help}
+	}
+
+	if _, statErr := os.Stat(path); statErr != nil {
+		help := advice.Next("ncnctl init --help")
+		help.Alternatives = [][]advice.Command{
+			{{Line: "ncnctl --site FILE …", Remark: "for a fake cluster, see docs/reference/lab.md"}},
+		}
+		return &commandError{err: err, help: help}
+	}
+
+	return &commandError{err: err, help: advice.NextRetry(a.formatOriginalCommand(), "after correcting the file")}
+}
+
 func (a *app) closeSite() {
 	if a.site != nil {
 		a.site.Close()
@@ -133,13 +145,16 @@ func (a *app) openJobService() (*job.Service, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if dir, ok := s.Journal.(*journal.Dir); ok {
-		err = dir.CheckNotMoved()
+		// A journal that has been moved would show its jobs in a stale state.
+		err := dir.CheckNotMoved()
+		if moved, ok := errors.AsType[*journal.MovedError](err); ok {
+			node, newDir, _ := strings.Cut(moved.To, ":")
+			return nil, errorWithAdvice(err, formatSSHNcnctlCommand(node, newDir, "jobs"))
+		}
 	}
-	if moved, ok := errors.AsType[*journal.MovedError](err); ok { // its jobs would show a stale state
-		node, dir, _ := strings.Cut(moved.To, ":")
-		return nil, errorWithAdvice(err, formatSSHNcnctlCommand(node, dir, "jobs"))
-	}
+
 	printPauses := func(e lifecycle.Event) {
 		if e.Type == lifecycle.EventPause {
 			a.printPause(e.Job, e.Detail)

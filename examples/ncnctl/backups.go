@@ -36,7 +36,7 @@ type backupEntry struct {
 	Prefix  string    `json:"prefix"`
 	Run     string    `json:"run"`
 	Time    time.Time `json:"time"`
-	Bytes   int64     `json:"bytes"`             // of the archive
+	Bytes   int64     `json:"bytes"`             // size of the archive
 	Default bool      `json:"default,omitempty"` // the newest backup that has the node's files
 	Partial bool      `json:"partial,omitempty"` // is missing some of the node's files
 	Empty   bool      `json:"empty,omitempty"`   // only a record, without files
@@ -75,31 +75,37 @@ func (c *backupsCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 	if err != nil {
 		return err
 	}
-	var damage error
-	for _, e := range entries {
-		if e.Reason != "" && damage == nil {
-			damage = lifecycle.Internal.Errorf("backup %s cannot be used: %s", e.Prefix, e.Reason)
-		}
-	}
 	if len(entries) == 0 {
 		a.stderr.printf("%s has no such backup", c.Host)
-	}
-	hasFiles := slices.ContainsFunc(entries, func(e backupEntry) bool { return !e.Empty })
-	if c.Verify && damage == nil && !hasFiles {
-		damage = lifecycle.NotFound.Errorf("there is no backup with files of %s to verify", c.Host)
 	}
 
 	err = a.printInOutputFormat(map[string]any{"node": c.Host, "backups": entries}, func() { a.printBackups(entries) })
 	if err != nil {
 		return err
 	}
-	return errorWithAdvice(damage, a.formatNcnctlCommand("step", "backup", c.Host))
+	return errorWithAdvice(c.verificationError(entries), a.formatNcnctlCommand("step", "backup", c.Host))
+}
+
+// verificationError returns an error if --verify has found an unusable backup, or no files at all.
+func (c *backupsCmd) verificationError(entries []backupEntry) error {
+	for _, e := range entries {
+		if e.Reason != "" {
+			return lifecycle.Internal.Errorf("backup %s cannot be used: %s", e.Prefix, e.Reason)
+		}
+	}
+
+	hasFiles := slices.ContainsFunc(entries, func(e backupEntry) bool { return !e.Empty })
+	if c.Verify && !hasFiles {
+		return lifecycle.NotFound.Errorf("there is no backup with files of %s to verify", c.Host)
+	}
+	return nil
 }
 
 func (a *app) printBackups(entries []backupEntry) {
 	if len(entries) == 0 {
 		return
 	}
+
 	rows := [][]string{{"AGE", "TIME", "SIZE", "RUN", "BACKUP", "STATUS", "IN USE"}}
 	for _, e := range entries {
 		rows = append(rows, []string{
@@ -131,18 +137,20 @@ func (c *backupsCmd) listBackups(ctx context.Context, s *site.Site) ([]backupEnt
 	}
 
 	entries := []backupEntry{}
-	withFiles, _ := s.NCN.FindBackup(ctx, c.Host) // on error, no backup is marked as the default
+	defaultPrefix, _ := s.NCN.FindBackup(ctx, c.Host) // on error, no backup is marked as the default
 	for _, b := range all {
 		if c.From != "" && b.Prefix != c.From {
 			continue
 		}
+
 		e := backupEntry{Prefix: b.Prefix, Run: b.Run, Time: b.Time, Bytes: b.ArchiveBytes}
-		e.Default = b.Prefix == withFiles
+		e.Default = b.Prefix == defaultPrefix
 		if m, err := backup.LoadManifest(ctx, s.NCN.Backups, b.Prefix); err == nil { // damage is reported by --verify
 			e.Partial = m.Partial
 			e.Empty = m.IsEmpty()
 			e.InUse = m.InUse
 		}
+
 		if c.Verify {
 			switch _, err := backup.Verify(ctx, s.NCN.Backups, b.Prefix, opts...); {
 			case err == nil:

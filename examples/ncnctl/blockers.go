@@ -63,8 +63,8 @@ func (l *blockerList) add(effect, node, cause string) *blocker {
 func (b *blocker) markVerdictIf(isVerdict bool) { b.isVerdict = b.isVerdict || isVerdict }
 
 func listBlockers(p job.Preview, verdict error) (all blockerList) {
-	if f, ok := errors.AsType[*commandError](verdict); ok {
-		verdict = f.err
+	if failure, ok := errors.AsType[*commandError](verdict); ok {
+		verdict = failure.err
 	}
 
 	nodeErrs := map[string]error{}
@@ -75,7 +75,7 @@ func listBlockers(p job.Preview, verdict error) (all blockerList) {
 		}
 	}
 
-	// If nothing is refused, the verdict names the first deferral.
+	// If no node is refused, the dry run's final error is about the first deferred node.
 	namesDeferral := verdict != nil && p.Err() == nil
 	for _, h := range p.Job.Hosts {
 		nodeErr := nodeErrs[h.Name]

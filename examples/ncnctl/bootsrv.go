@@ -56,10 +56,12 @@ func (c *bootInitCmd) Run(a *app) error {
 	if c.Installer != "" {
 		return errorWithAdvice(c.writeInstallTemplates(a))
 	}
+
 	files, _ := fs.Sub(bootExample, "bootsrv_example") // the name is valid
 	if err := os.CopyFS(c.Dir, files); err != nil {
 		return errorWithAdvice(err)
 	}
+
 	root, nodes := filepath.Join(c.Dir, "root"), filepath.Join(c.Dir, "nodes")
 	serve := shellJoin([]string{"ncnctl", "bootsrv", "serve", "--root", root, "--nodes", nodes})
 	a.stdout.printParagraph("Wrote an example to %s. To serve it, run:", c.Dir)
@@ -155,7 +157,7 @@ func (c *bootContent) openDirOrBucket(a *app) (bootsrv.Content, error) {
 	}
 	return s3content.New(s3content.Config{
 		Bucket: bucket, Prefix: strings.TrimSuffix(prefix, "/"), Region: a.env("AWS_REGION"),
-		Endpoint: endpoint, PathStyle: endpoint != "", PlainHTTP: true, // the URL says which
+		Endpoint: endpoint, PathStyle: endpoint != "", PlainHTTP: true, // the endpoint's scheme decides
 		Credentials: lifecycle.StaticCredentials{"s3": {Username: key, Password: lifecycle.NewSecret(secret)}},
 	}), nil
 }
@@ -181,27 +183,23 @@ type bootServeCmd struct {
 // Help shows what a file with nodes looks like.
 func (*bootServeCmd) Help() string {
 	nodes, _ := bootExample.ReadFile("bootsrv_example/nodes/nodes.yaml")
+	indented := strings.ReplaceAll(strings.TrimSpace(string(nodes)), "\n", "\n    ")
 	return "The --root directory contains kickstarts/, clientpkgs/, ignition/ and install/. " +
 		"Without --nodes or --hsm, only files that are the same for all nodes are served.\n\n" +
 		"Nodes are described in YAML files, which are reloaded when they change:\n\n    " +
-		strings.ReplaceAll(
-			strings.TrimSpace(string(nodes)),
-			"\n",
-			"\n    ",
-		) + "\n\nFor a bucket, set AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and AWS_ENDPOINT_URL."
+		indented + "\n\nFor a bucket, set AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and AWS_ENDPOINT_URL."
 }
 
 // Run serves until the program is interrupted, and then waits for in-flight requests to finish.
 func (c *bootServeCmd) Run(ctx context.Context, a *app) error {
-	return c.serve(ctx, a)
-}
-
-func (c *bootServeCmd) serve(ctx context.Context, a *app) error {
 	cfg, refreshNodes, err := c.buildBootServerConfig(ctx, a, c.PasswordHash)
 	if err != nil {
 		return err
 	}
-	cfg.Allow, cfg.Proxies, cfg.Limits.Concurrent = c.Allow, c.Proxy, c.Concurrent
+
+	cfg.Allow = c.Allow
+	cfg.Proxies = c.Proxy
+	cfg.Limits.Concurrent = c.Concurrent
 	cfg.TrustHeaders = c.TrustHeaders
 	if err := cfg.Check(); err != nil {
 		return err
@@ -240,6 +238,7 @@ func (c *bootServeCmd) listenAndAnnounceURL(ctx context.Context, a *app) (net.Li
 	if err != nil {
 		return nil, err
 	}
+
 	url := "http://" + listener.Addr().String()
 	if c.TLSCert != "" {
 		cert, err := tls.LoadX509KeyPair(c.TLSCert, c.TLSKey)
@@ -272,8 +271,11 @@ type bootLintCmd struct {
 // Run returns an error if a node could not boot.
 func (c *bootLintCmd) Run(ctx context.Context, a *app) error {
 	cfg, _, err := c.buildBootServerConfig(ctx, a, "")
+	if err != nil {
+		return errorWithAdvice(err)
+	}
+
 	switch {
-	case err != nil:
 	case c.Node == "" && c.Body == "":
 		err = lintAndPrintFindings(ctx, a, cfg)
 	case c.Node == "" || cfg.Nodes == nil:
@@ -316,42 +318,49 @@ func lintAndPrintFindings(ctx context.Context, a *app, cfg bootsrv.Config) error
 // explainNode prints what the server knows about the node, the files it would serve to the node,
 // and the node's lint findings.
 func (c *bootLintCmd) explainNode(ctx context.Context, a *app, cfg bootsrv.Config) error {
-	e, err := bootsrv.Explain(ctx, cfg, c.Node)
+	explanation, err := bootsrv.Explain(ctx, cfg, c.Node)
 	if err != nil {
 		return err
 	}
 	if c.Body != "" {
-		i := slices.IndexFunc(e.Served, func(s bootsrv.Served) bool {
-			return s.Path == c.Body && s.Status == http.StatusOK
-		})
-		if i < 0 {
-			return lifecycle.Invalid.Errorf("%s gets nothing under %s: omit --body to list paths", c.Node, c.Body)
-		}
-		_, err := a.stdout.Write(e.Served[i].Body)
-		return err
+		return c.printBody(a, explanation.Served)
 	}
 
-	n := e.Node
+	a.printBootNode(explanation.Node, explanation.Served)
+
+	cfg.Nodes, err = bootsrv.NewIndex([]bootsrv.Node{*explanation.Node})
+	if err != nil {
+		return err
+	}
+	return lintAndPrintFindings(ctx, a, cfg)
+}
+
+// printBody prints the file that --body names.
+func (c *bootLintCmd) printBody(a *app, files []bootsrv.Served) error {
+	i := slices.IndexFunc(files, func(s bootsrv.Served) bool { return s.Path == c.Body && s.Status == http.StatusOK })
+	if i < 0 {
+		return lifecycle.Invalid.Errorf("%s gets nothing under %s: omit --body to list paths", c.Node, c.Body)
+	}
+	_, err := a.stdout.Write(files[i].Body)
+	return err
+}
+
+func (a *app) printBootNode(n *bootsrv.Node, files []bootsrv.Served) {
 	a.stdout.printf("Node %s, UID %s, addresses %v, architecture %s",
 		n.Name, cmp.Or(n.UID, "-"), n.Addrs, cmp.Or(n.Arch, "unknown"))
 	for _, name := range slices.Sorted(maps.Keys(n.Attributes)) {
 		a.stdout.printf("  %s = %s", name, n.Attributes[name])
 	}
+
 	rows := [][]string{{"PATH", "STATUS", "BYTES", "FROM"}}
-	for _, s := range e.Served {
+	for _, s := range files {
 		size := strconv.FormatInt(s.Bytes, 10)
 		rows = append(rows, []string{s.Path, strconv.Itoa(s.Status), size, s.Source})
 	}
 	a.printListing(rows, "BYTES")
-	for _, s := range e.Served {
+	for _, s := range files {
 		a.stdout.printField(s.Path, s.Note)
 	}
-
-	cfg.Nodes, err = bootsrv.NewIndex([]bootsrv.Node{*n})
-	if err != nil {
-		return err
-	}
-	return lintAndPrintFindings(ctx, a, cfg)
 }
 
 type bootHashCmd struct{}

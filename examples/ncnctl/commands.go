@@ -84,6 +84,7 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 		fmt.Fprintf(stderr, "Error: %v\n", err)
 		return exitFailed
 	}
+
 	if len(args) == 0 {
 		args = []string{"--help"}
 	}
@@ -98,11 +99,7 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 	case exited: // the help was printed
 		return exitOK
 	case err != nil:
-		cause, next := explainUsageError(err, parsed)
-		out := newConsole(stderr, stderr, env)
-		printCause(out, []string{cause})
-		out.printBlankLine()
-		printAdvice(out, advice.Next(next))
+		printUsageError(newConsole(stderr, stderr, env), err, parsed)
 		return exitUsage
 	case parsed.Selected().Path() == "help":
 		if text, isTopic := helpTopics[strings.Join(grammar.Help.Command, " ")]; isTopic {
@@ -118,6 +115,7 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 		timed, cancel = context.WithTimeout(ctx, grammar.Timeout)
 		defer cancel()
 	}
+
 	a := newApp(grammar.globalFlags, args, stdin, stdout, stderr, env)
 	for _, f := range setUp {
 		f(a)
@@ -126,18 +124,28 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 	a.name = parsed.Selected().Path()
 	ctx, done := a.watchSignals(timed)
 	defer done()
-	parsed.BindTo(ctx, (*context.Context)(nil))
-	// A command receives the site and the job service by declaring them as parameters of Run.
-	if err = errors.Join(parsed.BindToProvider(a.openSite), parsed.BindToProvider(a.openJobService)); err == nil {
-		err = parsed.Run(a, parser.Model.Node)
-	}
-	if joined, ok := err.(interface{ Unwrap() []error }); ok && len(joined.Unwrap()) == 1 { // added by kong
-		err = joined.Unwrap()[0]
-	}
+
+	err = a.runSelectedCommand(ctx, parsed, parser.Model.Node)
 	if err != nil && errors.Is(timed.Err(), context.DeadlineExceeded) {
 		a.stderr.printf("--timeout %v has expired", grammar.Timeout)
 	}
 	return a.printFailure(ctx, err)
+}
+
+// runSelectedCommand calls the Run method of the parsed command. A command receives the site and
+// the job service by declaring them as parameters of Run.
+func (a *app) runSelectedCommand(ctx context.Context, parsed *kong.Context, root *kong.Node) error {
+	parsed.BindTo(ctx, (*context.Context)(nil))
+	err := errors.Join(parsed.BindToProvider(a.openSite), parsed.BindToProvider(a.openJobService))
+	if err == nil {
+		err = parsed.Run(a, root)
+	}
+
+	// Package kong wraps even a single error with errors.Join.
+	if joined, ok := err.(interface{ Unwrap() []error }); ok && len(joined.Unwrap()) == 1 {
+		return joined.Unwrap()[0]
+	}
+	return err
 }
 
 func newParser(grammar *commands, opts ...kong.Option) (*kong.Kong, error) {
@@ -172,6 +180,13 @@ func checkNoEmptySelection(parsed *kong.Context) error {
 		}
 	}
 	return nil
+}
+
+func printUsageError(out *console, err error, parsed *kong.Context) {
+	cause, next := explainUsageError(err, parsed)
+	printCause(out, []string{cause})
+	out.printBlankLine()
+	printAdvice(out, advice.Next(next))
 }
 
 // explainUsageError improves on the parser's suggestions, which are based only on spelling.

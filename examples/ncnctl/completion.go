@@ -67,81 +67,107 @@ func (c *completeCmd) Run(ctx context.Context, a *app, root *kong.Node) error {
 	return nil
 }
 
-// listCompletions returns the words that can come after before.
-func (a *app) listCompletions(ctx context.Context, node *kong.Node, before []string, last string) []string {
-	flags := slices.Clone(node.Flags)
-	var value *kong.Flag // the flag whose value is the next word
-	args := 0
-	for _, word := range before {
+// partialCommand describes the part of a command line that has been typed.
+type partialCommand struct {
+	command     *kong.Node
+	flags       []*kong.Flag // includes the flags of the command's parents
+	pendingFlag *kong.Flag   // the flag whose value is the next word, or nil
+	argCount    int          // number of positional arguments
+}
+
+// parsePartialCommand reads the typed words. It also applies --site, so that names are completed
+// from the right site.
+func (a *app) parsePartialCommand(root *kong.Node, words []string) partialCommand {
+	typed := partialCommand{command: root, flags: slices.Clone(root.Flags)}
+	for _, word := range words {
 		if file, ok := strings.CutPrefix(word, "--site="); ok {
 			a.Site = file
 		}
-		if value != nil {
-			if word == "=" { // bash splits --flag=value into three words
-				continue
-			}
-			if value.Name == "site" {
+
+		child := slices.IndexFunc(typed.command.Children, func(n *kong.Node) bool { return n.Name == word })
+		switch {
+		case typed.pendingFlag != nil && word == "=": // bash splits --flag=value into three words
+		case typed.pendingFlag != nil:
+			if typed.pendingFlag.Name == "site" {
 				a.Site = word
 			}
-			value = nil
-			continue
+			typed.pendingFlag = nil
+		case strings.HasPrefix(word, "-"):
+			typed.pendingFlag = findValueFlag(typed.flags, word)
+		case child >= 0:
+			typed.command = typed.command.Children[child]
+			typed.flags = append(typed.flags, typed.command.Flags...)
+			typed.argCount = 0
+		default:
+			typed.argCount++
 		}
-		if strings.HasPrefix(word, "-") {
-			i := slices.IndexFunc(flags, func(f *kong.Flag) bool {
-				isShortForm := f.Short != 0 && word == "-"+string(f.Short)
-				return word == "--"+f.Name || isShortForm
-			})
-			if i >= 0 && !flags[i].IsBool() {
-				value = flags[i]
-			}
-			continue
-		}
-		i := slices.IndexFunc(node.Children, func(n *kong.Node) bool { return n.Name == word })
-		if i < 0 {
-			args++
-			continue
-		}
-		node, args = node.Children[i], 0
-		flags = append(flags, node.Flags...)
 	}
+	return typed
+}
 
-	if value != nil {
-		switch {
-		case value.Enum != "":
-			return value.EnumSlice()
-		case value.Name == "action", value.Name == "check":
-			return a.listActionOrCheckNames(value.Name)
-		}
-		return a.listNodeAndJobNames(ctx, value.Name)
+// findValueFlag returns the flag that word names, or nil if it is unknown or takes no value.
+func findValueFlag(flags []*kong.Flag, word string) *kong.Flag {
+	i := slices.IndexFunc(flags, func(f *kong.Flag) bool {
+		isShortForm := f.Short != 0 && word == "-"+string(f.Short)
+		return word == "--"+f.Name || isShortForm
+	})
+	if i < 0 || flags[i].IsBool() {
+		return nil
 	}
+	return flags[i]
+}
 
-	var words []string
-	if strings.HasPrefix(last, "-") {
-		for _, f := range flags {
-			if !f.Hidden {
-				words = append(words, "--"+f.Name)
-			}
-		}
-		return words
+// listCompletions returns the candidates for the last word of a command line.
+func (a *app) listCompletions(ctx context.Context, root *kong.Node, preceding []string, last string) []string {
+	typed := a.parsePartialCommand(root, preceding)
+	switch {
+	case typed.pendingFlag != nil:
+		return a.listFlagValues(ctx, typed.pendingFlag)
+	case strings.HasPrefix(last, "-"):
+		return listFlagNames(typed.flags)
+	case typed.command.Name == "help" && typed.argCount == 0:
+		return a.listCompletions(ctx, typed.command.Parent, nil, last)
 	}
-	for _, child := range node.Children {
+	return a.listSubcommandsAndArguments(ctx, typed)
+}
+
+func (a *app) listFlagValues(ctx context.Context, flag *kong.Flag) []string {
+	switch {
+	case flag.Enum != "":
+		return flag.EnumSlice()
+	case flag.Name == "action", flag.Name == "check":
+		return a.listActionOrCheckNames(flag.Name)
+	}
+	return a.listNodeAndJobNames(ctx, flag.Name)
+}
+
+func listFlagNames(flags []*kong.Flag) (names []string) {
+	for _, f := range flags {
+		if !f.Hidden {
+			names = append(names, "--"+f.Name)
+		}
+	}
+	return names
+}
+
+func (a *app) listSubcommandsAndArguments(ctx context.Context, typed partialCommand) (words []string) {
+	for _, child := range typed.command.Children {
 		if !child.Hidden {
 			words = append(words, child.Name)
 		}
 	}
-	if node.Name == "help" && args == 0 {
-		return a.listCompletions(ctx, node.Parent, nil, last)
+
+	args := typed.command.Positional
+	lastArgRepeats := len(args) > 0 && args[len(args)-1].IsCumulative()
+	if typed.argCount >= len(args) && !lastArgRepeats {
+		return words
 	}
-	n := len(node.Positional)
-	lastArgRepeats := n > 0 && node.Positional[n-1].IsCumulative()
-	if args < n || lastArgRepeats {
-		arg := node.Positional[min(args, n-1)]
-		if arg.Enum != "" {
-			return arg.EnumSlice()
-		}
-		words = append(words, a.listNodeAndJobNames(ctx, arg.Name)...)
+
+	arg := args[min(typed.argCount, len(args)-1)]
+	if arg.Enum != "" {
+		return arg.EnumSlice()
 	}
-	return words
+	return append(words, a.listNodeAndJobNames(ctx, arg.Name)...)
 }
 
 // listActionOrCheckNames returns the site's values for the flag "action" or "check".
@@ -150,6 +176,7 @@ func (a *app) listActionOrCheckNames(flag string) []string {
 	if err != nil {
 		return nil
 	}
+
 	names := map[string][]string{}
 	for _, action := range s.NCN.Actions {
 		names["action"] = append(names["action"], action.Name)
@@ -174,8 +201,11 @@ func (a *app) listNodeAndJobNames(ctx context.Context, arg string) (names []stri
 	if err != nil {
 		return nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second) // the user is waiting at the prompt
 	defer cancel()
+
+	// A source that fails only offers no names.
 	if arg == "job" {
 		latest, _ := jobs.List(ctx, job.Filter{Limit: 50})
 		for _, j := range latest {

@@ -28,23 +28,11 @@ func (a *app) confirmRequest(ctx context.Context, flag confirmFlag, r jobReview)
 // askConfirmation returns an error unless the user confirms with all node names or with
 // CLUSTER:COUNT. request completes "About to", and names the operation, the nodes and the cluster.
 func (a *app) askConfirmation(ctx context.Context, flag confirmFlag, request string, hosts []string) error {
-	total := a.formatClusterAndCount(hosts)
-	prompt, wanted := "the cluster's name and the node count (CLUSTER:COUNT)", total
-	if len(hosts) == 1 {
-		prompt, wanted = "the node's name", hosts[0]
-	}
 	answers := flag.Confirm
 	if len(answers) == 0 {
-		a.stderr.printParagraph("About to %s.", request) // last, because a long preview scrolls away
-		if !a.canAsk {
-			err := lifecycle.Precondition.Errorf("the command was not confirmed, and there is no terminal for a prompt")
-			return errorWithAdvice(err, a.formatOriginalCommand("--confirm", wanted))
-		}
-		fmt.Fprintf(a.stderr, "Type %s to continue: ", prompt)
-		typed, err := a.readLine(ctx)
+		typed, err := a.promptForConfirmation(ctx, request, hosts)
 		if err != nil {
-			return errorWithAdvice(lifecycle.Precondition.Errorf("the command was not confirmed: %w", err),
-				a.formatOriginalCommand())
+			return err
 		}
 		answers = []string{typed}
 	}
@@ -53,8 +41,30 @@ func (a *app) askConfirmation(ctx context.Context, flag confirmFlag, request str
 		return nil
 	}
 	err := lifecycle.Invalid.Errorf("%q does not confirm the command, which is for %s (%s)",
-		strings.Join(answers, ","), joinFirstNames(hosts), total)
+		strings.Join(answers, ","), joinFirstNames(hosts), a.formatClusterAndCount(hosts))
 	return &commandError{err: err, help: advice.NextRetry(a.formatCommandWithout(nil), "after checking the nodes")}
+}
+
+// promptForConfirmation returns the line that the user types. It fails if there is no terminal.
+func (a *app) promptForConfirmation(ctx context.Context, request string, hosts []string) (string, error) {
+	prompt, wanted := "the cluster's name and the node count (CLUSTER:COUNT)", a.formatClusterAndCount(hosts)
+	if len(hosts) == 1 {
+		prompt, wanted = "the node's name", hosts[0]
+	}
+
+	a.stderr.printParagraph("About to %s.", request) // last, because a long preview scrolls away
+	if !a.canAsk {
+		err := lifecycle.Precondition.Errorf("the command was not confirmed, and there is no terminal for a prompt")
+		return "", errorWithAdvice(err, a.formatOriginalCommand("--confirm", wanted))
+	}
+
+	fmt.Fprintf(a.stderr, "Type %s to continue: ", prompt)
+	typed, err := a.readLine(ctx)
+	if err != nil {
+		err = lifecycle.Precondition.Errorf("the command was not confirmed: %w", err)
+		return "", errorWithAdvice(err, a.formatOriginalCommand())
+	}
+	return typed, nil
 }
 
 func (a *app) isConfirmation(answers, hosts []string) bool {
@@ -81,6 +91,7 @@ func (a *app) readLine(ctx context.Context) (string, error) {
 		line, err := a.lines.ReadString('\n')
 		answers <- answer{line, err}
 	}()
+
 	select {
 	case got := <-answers:
 		if got.err != nil {

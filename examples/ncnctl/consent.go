@@ -22,6 +22,7 @@ func (c *continueCmd) confirmDecisions(
 			"naming nodes after the job only releases them; leave out the recovery flags",
 		)
 	}
+
 	nodes := jobNodeNames(s)
 	answers, err := c.Recovery.toConsent(ctx, a.site.NCN, nodes, c.Waive)
 	if err != nil {
@@ -36,12 +37,15 @@ func (c *continueCmd) confirmDecisions(
 		return nil, errorWithAdvice(err, a.formatNcnctlCommand("continue", s.ID))
 	}
 	p, err := jobs.PreviewUpdate(ctx, s.ID, spec)
-	if err == nil && c.Recovery.AcceptShown != "" {
-		spec = ncn.PreviewDetailsOf(p).AcceptLosses(spec, c.Recovery.AcceptShown)
-		p, err = jobs.PreviewUpdate(ctx, s.ID, spec) // an acceptance can change the plan
-	}
 	if err != nil {
 		return nil, errorWithAdvice(err, a.formatNcnctlCommand("show", s.ID))
+	}
+	if c.Recovery.AcceptShown != "" {
+		spec = ncn.PreviewDetailsOf(p).AcceptLosses(spec, c.Recovery.AcceptShown)
+		p, err = jobs.PreviewUpdate(ctx, s.ID, spec) // an acceptance can change the plan
+		if err != nil {
+			return nil, errorWithAdvice(err, a.formatNcnctlCommand("show", s.ID))
+		}
 	}
 
 	a.printReopening(ctx, s, spec.Consent)
@@ -99,18 +103,21 @@ func printUpdatedWaivers(w *console, s job.Status, p job.Preview) {
 	printWaivers(w, "all nodes of the job", recorded.Waive)
 	printWaiversOfNodes(w, recorded)
 
+	// Find the waivers that were requested for all nodes, but that the job has limited.
 	spec, _ := p.Spec.(ncn.Spec)
 	limited := maps.Clone(spec.Waive)
 	maps.DeleteFunc(limited, func(name, _ string) bool { return recorded.Waive[name] != "" })
 	if len(limited) == 0 {
 		return
 	}
+
 	for _, c := range recorded.Consent {
 		maps.DeleteFunc(limited, func(name, reason string) bool { return c.Waive[name] == reason })
 	}
 	printWaivers(w, "the failed steps that run once for the job", limited)
 	w.printf("  For other nodes, give --waive NODE:CHECK=REASON. A waiver applies to all nodes only if " +
 		"none has started, or if the site file is missing its check or action.")
+
 	for _, node := range slices.Sorted(maps.Keys(spec.Consent)) {
 		if spec.Consent[node].Unreachable && old.Consent[node].Unreachable {
 			w.printf("  --unreachable %s is kept, but not renewed. To renew it, give each --waive a NODE.",

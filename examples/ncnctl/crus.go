@@ -62,13 +62,22 @@ func (c *crusCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 	if s.Compute.WLM == nil {
 		return lifecycle.Invalid.Errorf("the site file has no compute nodes: set compute.reboot, or slurm for BOS")
 	}
+
 	spec := crus.Spec{
-		Nodes: strings.Join(c.Hosts, ","), Partition: c.Partition,
-		StartingLabel: c.StartingLabel, UpgradingLabel: c.UpgradingLabel, FailedLabel: c.FailedLabel,
-		UpgradeTemplateID: c.Image, UpgradeStepSize: c.MaxBooting, WorkloadManagerType: "slurm",
-		Order: crus.Order(c.Order), MaxDraining: c.MaxDraining, MaxFailed: c.MaxFailed,
-		RebootCurrent: c.RebootCurrent,
+		Nodes:               strings.Join(c.Hosts, ","),
+		Partition:           c.Partition,
+		StartingLabel:       c.StartingLabel,
+		UpgradingLabel:      c.UpgradingLabel,
+		FailedLabel:         c.FailedLabel,
+		UpgradeTemplateID:   c.Image,
+		UpgradeStepSize:     c.MaxBooting,
+		WorkloadManagerType: "slurm",
+		Order:               crus.Order(c.Order),
+		MaxDraining:         c.MaxDraining,
+		MaxFailed:           c.MaxFailed,
+		RebootCurrent:       c.RebootCurrent,
 	}
+
 	err := a.runRequest(ctx, c.jobFlags, func(jobs *job.Service) (jobReview, error) {
 		p, err := jobs.Preview(ctx, spec, c.previewOptions()...)
 		if err != nil {
@@ -112,18 +121,13 @@ func (c *crusCmd) printUpgradePreview(w *console, selection crus.Selection) {
 	if len(nodes) == 0 {
 		w.printf("No nodes will be rebooted.")
 	} else {
-		w.printf(
-			"Reboot %s into %s, at most %d at a time: %s",
-			formatComputeNodes(
-				len(nodes),
-			),
-			cmp.Or(c.Image, "the configured image"),
-			c.MaxBooting,
-			joinFirstNames(nodes),
-		)
+		image := cmp.Or(c.Image, "the configured image")
+		w.printf("Reboot %s into %s, at most %d at a time: %s",
+			formatComputeNodes(len(nodes)), image, c.MaxBooting, joinFirstNames(nodes))
 		c.printOrderAndLimits(w, selection)
 		w.printf("Do not resume a drained node in Slurm: its reboot could kill a new job.")
 	}
+
 	printExceptions(w, selection.Exceptions)
 	for _, warning := range selection.Warnings {
 		w.printf("WARNING: %s", warning)
@@ -168,6 +172,7 @@ func printExceptions(w *console, exceptions []crus.Exception) {
 	for _, e := range exceptions {
 		groups[e.Summary()] = append(groups[e.Summary()], e)
 	}
+
 	for _, summary := range slices.Sorted(maps.Keys(groups)) {
 		var names []string
 		for _, e := range groups[summary] {

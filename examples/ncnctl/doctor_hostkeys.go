@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/examples/internal/advice"
@@ -32,6 +33,12 @@ func splitUnknownHosts(checks []doctorCheck) (hosts []unknownHost, others []doct
 		}
 	}
 	return hosts, others
+}
+
+func withoutUnknownHosts(nodes []lifecycle.Node, unknown []unknownHost) []lifecycle.Node {
+	return slices.DeleteFunc(slices.Clone(nodes), func(n lifecycle.Node) bool {
+		return slices.ContainsFunc(unknown, func(h unknownHost) bool { return h.node == n.Name })
+	})
 }
 
 // digestHostKeys ties the operator's approval to the keys that were shown. ssh-keyscan would save

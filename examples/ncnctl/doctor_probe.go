@@ -38,6 +38,7 @@ func checkProbePod(ctx context.Context, s *ncn.Site, nodes []lifecycle.Node) err
 		return doctorWarning("Reboots do not need the probe pod. To let maintain check that a node can start pods, " +
 			"create its namespace with `kubectl apply -f deploy/clusterrole.yaml`")
 	}
+
 	user := "USER"
 	if match := deniedUser.FindStringSubmatch(err.Error()); match != nil {
 		user = match[1]

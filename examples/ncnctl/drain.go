@@ -32,14 +32,16 @@ func (a *app) suggestNoDrain() advice.Command {
 	command := []string{"ncnctl"}
 	for i := 0; i < len(a.args); i++ {
 		arg := a.args[i]
-		switch {
-		case arg == "--confirm":
-			i++
-		case strings.HasPrefix(arg, "--confirm="):
-		case !strings.HasPrefix(arg, "--drain-") || strings.HasPrefix(arg, "--drain-must-finish"):
+		isConflicting := strings.HasPrefix(arg, "--drain-") && !strings.HasPrefix(arg, "--drain-must-finish")
+		name, _, hasInlineValue := strings.Cut(arg, "=")
+		if !isConflicting && name != "--confirm" {
 			command = append(command, arg)
-		case !strings.Contains(arg, "=") && arg != "--drain-keep-empty-dir":
-			i++ // the flag's value
+			continue
+		}
+
+		isBoolean := arg == "--drain-keep-empty-dir"
+		if !hasInlineValue && !isBoolean {
+			i++ // skip the flag's value
 		}
 	}
 	return advice.Command{Line: shellJoin(append(command, "--no-drain")), Remark: "all pods are down meanwhile"}
@@ -47,9 +49,11 @@ func (a *app) suggestNoDrain() advice.Command {
 
 // toDrainArgs converts the flags to [ncn.DrainArgs]. It returns nil if none was given.
 func (d drainFlags) toDrainArgs() (*ncn.DrainArgs, error) {
-	if len(d.Skip)+len(d.Delete)+len(d.Unmanaged)+len(d.MustFinish) == 0 && d.GracePeriod == nil && !d.KeepEmptyDir {
+	hasPodRules := len(d.Skip)+len(d.Delete)+len(d.Unmanaged)+len(d.MustFinish) > 0
+	if !hasPodRules && d.GracePeriod == nil && !d.KeepEmptyDir {
 		return nil, nil
 	}
+
 	rules := map[string]kube.Rule{}
 	for namespace, reason := range d.Delete {
 		rules[namespace] = kube.Rule{Action: kube.Delete, Reason: reason}
@@ -141,14 +145,7 @@ func (c *drainCmd) printDryRun(ctx context.Context, a *app, s *site.Site, args *
 		if !a.Verbose {
 			nodes = withOnlySiteChecks(s.NCN, nodes)
 		}
-		for _, p := range predictions {
-			var node ncn.NodePreview
-			if i := slices.IndexFunc(nodes, func(n ncn.NodePreview) bool { return n.Node == p.Node }); i >= 0 {
-				node = nodes[i]
-			}
-			a.printDrainPrediction(w, p, cmp.Or(node.Err, verdict))
-			w.printField("  Checks", strings.Join(node.Checks, ", "))
-		}
+		a.printDrainPredictions(w, predictions, nodes, verdict)
 	}
 	data := map[string]any{"cluster": s.File.Cluster, "predictions": predictions, "details": details}
 	review := jobReview{Preview: preview, hosts: hosts, describe: describe}
@@ -156,6 +153,18 @@ func (c *drainCmd) printDryRun(ctx context.Context, a *app, s *site.Site, args *
 		return err
 	}
 	return verdict
+}
+
+// printDrainPredictions prints the pods and the checks of each node.
+func (a *app) printDrainPredictions(w *console, all []*kube.Prediction, nodes []ncn.NodePreview, verdict error) {
+	for _, p := range all {
+		var node ncn.NodePreview
+		if i := slices.IndexFunc(nodes, func(n ncn.NodePreview) bool { return n.Node == p.Node }); i >= 0 {
+			node = nodes[i]
+		}
+		a.printDrainPrediction(w, p, cmp.Or(node.Err, verdict))
+		w.printField("  Checks", strings.Join(node.Checks, ", "))
+	}
 }
 
 // printDrainPrediction lists the pods that a drain would remove or be blocked by. The pods that
@@ -185,6 +194,7 @@ func (a *app) printDrainPrediction(w *console, p *kube.Prediction, verdict error
 			}
 		}
 	}
+
 	if a.Verbose {
 		printBudgets(w, p.Pods)
 	}
@@ -239,11 +249,14 @@ func printBudgets(w *console, pods []kube.PodPrediction) {
 	rows := [][]string{{"  PDB", "ALLOWED", "HEALTHY", "DESIRED", "PODS"}}
 	for _, pod := range pods {
 		for _, b := range pod.Budgets {
-			name, allowed := "  "+pod.Pod.Namespace+"/"+b.Name, strconv.Itoa(b.Allowed)
-			if !slices.ContainsFunc(rows, func(row []string) bool { return row[0] == name }) {
-				rows = append(rows,
-					[]string{name, allowed, strconv.Itoa(b.Healthy), strconv.Itoa(b.Desired), strconv.Itoa(b.Expected)})
+			name := "  " + pod.Pod.Namespace + "/" + b.Name
+			if slices.ContainsFunc(rows, func(row []string) bool { return row[0] == name }) {
+				continue
 			}
+			rows = append(rows, []string{
+				name, strconv.Itoa(b.Allowed), strconv.Itoa(b.Healthy), strconv.Itoa(b.Desired),
+				strconv.Itoa(b.Expected),
+			})
 		}
 	}
 	if len(rows) > 1 {

@@ -22,6 +22,7 @@ func (a *app) printDryRun(r jobReview) error {
 	if refusal, ok := errors.AsType[*commandError](verdict); ok {
 		refusal.hasShownLosses = a.Output != "json" && a.Output != "yaml"
 	}
+
 	if err := a.printInOutputFormat(data, func() { a.printDryRunSummary(r, verdict) }); err != nil {
 		return err
 	}
@@ -55,6 +56,7 @@ func (a *app) printDryRunSummary(r jobReview, verdict error) {
 	}
 }
 
+// dryRunError returns the error with which a dry run ends, or nil if the job would succeed.
 func (a *app) dryRunError(p job.Preview) error {
 	if spec, ok := p.Spec.(ncn.Spec); ok && spec.Op.KeepsGoing() && p.Err() != nil {
 		wouldSucceed := func(h job.HostStatus) bool { return h.Err() == nil }
@@ -62,6 +64,7 @@ func (a *app) dryRunError(p job.Preview) error {
 			return &commandError{err: p.Err(), code: exitPartial, result: "The job would fail on some nodes."}
 		}
 	}
+
 	deferral := advice.CheckNoneDeferred(p)
 	if p.Err() != nil || deferral == nil {
 		return a.refusalWithAdvice(p)
@@ -78,6 +81,7 @@ func printDryRunSteps(w *console, status job.Status) {
 		if len(h.Steps) == 0 {
 			continue
 		}
+
 		rows := [][]string{{"STEP", "VERDICT", "DESCRIPTION"}}
 		for _, step := range h.Steps {
 			description := cmp.Or(step.Message, step.Summary)
@@ -86,6 +90,7 @@ func printDryRunSteps(w *console, status job.Status) {
 			}
 			rows = append(rows, []string{step.ID, string(step.Outcome), description})
 		}
+
 		w.printBlankLine()
 		w.printf("Steps for %s:", h.Name)
 		w.printTable(rows)

@@ -24,17 +24,18 @@ const (
 	exitDeferred       = 7
 )
 
-// commandError is an error with what the user needs to continue.
+// commandError is an error with what the user needs to continue. Only err is required: cause,
+// result, host, code and the next command of help are derived from it by default.
 type commandError struct {
 	err    error
-	cause  string            // default: the text of err
-	result string            // a sentence about how the command ended; default: from err
-	nodes  []ncn.NodePreview // whose losses are listed
-	host   string            // whose state is printed; default: from err
+	cause  string            // the text after "Error:"
+	result string            // a sentence about how the command ended
+	nodes  []ncn.NodePreview // the nodes whose losses are listed
+	host   string            // the node whose state is printed
 	state  string            // a sentence about a host that is not a management node
 	spared string            // what the job has verifiably not done to the host: "rebooted" or "erased"
-	help   advice.Text       // default for its next command: from err
-	code   int               // default: from err
+	help   advice.Text
+	code   int // the exit code
 
 	suggestedLimit int  // the --max-unavailable that would avoid err, or 0
 	hasShownLosses bool // a dry run has listed the losses of nodes already
@@ -175,7 +176,7 @@ func (a *app) suggestCommandForError(err error, n ncn.NodeState) advice.Command 
 	switch kind := lifecycle.KindOf(err); {
 	case kind == lifecycle.Canceled:
 		return advice.Command{Line: a.formatOriginalCommand()}
-	case a.site == nil:
+	case a.site == nil: // the remaining commands need a site
 	case kind == lifecycle.NotFound && hostOfError(err) != "" && n.Node == "": // a mistyped name
 		return a.suggest("nodes")
 	case kind == lifecycle.Unauthenticated, kind == lifecycle.Denied, kind == lifecycle.Unavailable:

@@ -23,30 +23,32 @@ func (a *app) printFailure(ctx context.Context, err error) int {
 	if err == nil {
 		return exitOK
 	}
-	f := &commandError{err: err}
-	errors.As(err, &f)
-	code, out := cmp.Or(f.code, exitCodeForError(f.err)), a.stderr
 
+	failure := &commandError{err: err}
+	errors.As(err, &failure) // prefer a commandError that err already contains
+	code := cmp.Or(failure.code, exitCodeForError(failure.err))
+
+	out := a.stderr
 	if out.hasWritten() || a.stdout.hasWritten() {
 		out.printBlankLine()
 	}
-	printCause(out, f.listCauses())
-	if !f.hasShownLosses {
-		for _, n := range f.nodes {
+	printCause(out, failure.listCauses())
+	if !failure.hasShownLosses {
+		for _, n := range failure.nodes {
 			printLosses(out, "", n.Node, n.Losses)
 		}
 	}
 
-	help := a.addAdviceOnOtherJobs(ctx, f.help, f.err)
-	n, hasState := a.readStateOfFailedNode(ctx, f)
+	help := a.addAdviceOnOtherJobs(ctx, failure.help, failure.err)
+	n, hasState := a.readStateOfFailedNode(ctx, failure)
 	if hasState {
-		f.state = describeNodeAfterFailure(n, f.spared)
+		failure.state = describeNodeAfterFailure(n, failure.spared)
 		help = withoutProblemsOf(n, help)
 	}
-	help = help.WithNext(a.suggestCommandForError(f.err, n))
-	help.Hints = slices.Concat(help.Hints, limitFlagHints(f.err))
+	help = help.WithNext(a.suggestCommandForError(failure.err, n))
+	help.Hints = slices.Concat(help.Hints, limitFlagHints(failure.err))
 
-	outcome := joinNonEmpty(" ", cmp.Or(f.result, describeExitCode(code)), f.state)
+	outcome := joinNonEmpty(" ", cmp.Or(failure.result, describeExitCode(code)), failure.state)
 	if outcome != "" || !help.IsEmpty() {
 		out.printBlankLine()
 	}
@@ -147,9 +149,10 @@ func describeStuckDrain(err error) []string {
 // readStateOfFailedNode returns the state of the node that an error is about. It queries nothing
 // after a signal or an invalid request, nor after a failed login, because more login attempts could
 // lock the account.
-func (a *app) readStateOfFailedNode(ctx context.Context, f *commandError) (_ ncn.NodeState, ok bool) {
-	host, kind := cmp.Or(f.host, hostOfError(f.err)), lifecycle.KindOf(f.err)
-	isWrongRequest := kind == lifecycle.Invalid && f.host == ""
+func (a *app) readStateOfFailedNode(ctx context.Context, failure *commandError) (_ ncn.NodeState, ok bool) {
+	host := cmp.Or(failure.host, hostOfError(failure.err))
+	kind := lifecycle.KindOf(failure.err)
+	isWrongRequest := kind == lifecycle.Invalid && failure.host == ""
 	if host == "" || a.site == nil || a.isSignaled.Load() || isWrongRequest || kind == lifecycle.Unauthenticated {
 		return ncn.NodeState{}, false
 	}

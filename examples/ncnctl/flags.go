@@ -32,6 +32,7 @@ func (sel *hostSelector) Validate() error {
 	case sel.Selector != nil && hasOtherSelection:
 		return errors.New("--selector selects the nodes by itself; leave out --all and the names")
 	case sel.Selector != nil:
+		return nil
 	case sel.All && len(sel.Hosts) > 0:
 		return errors.New("name the nodes, or give --all, but not both")
 	case !sel.All && len(sel.Hosts) == 0:
@@ -45,6 +46,7 @@ func (sel *hostSelector) resolveHosts(ctx context.Context, s *site.Site) ([]stri
 	if !sel.All && sel.Selector == nil {
 		return lifecycle.ExpandHosts(sel.Hosts...)
 	}
+
 	isSelected := func(string) bool { return true }
 	if sel.Selector != nil {
 		matches, err := s.NCN.SelectHosts(ctx, *sel.Selector)

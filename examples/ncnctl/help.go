@@ -62,6 +62,7 @@ func printHelp(options kong.HelpOptions, ctx *kong.Context) error {
 	if command == nil {
 		return kong.DefaultHelpPrinter(options, ctx)
 	}
+
 	// Package kong prints inherited flags first. To print the global flags last, move them to the
 	// command temporarily.
 	own := command.Flags
@@ -80,6 +81,7 @@ func groupFlags(command *kong.Node) []*kong.Flag {
 	if !hasGroups {
 		return command.Flags
 	}
+
 	rest := slices.Clone(command.Flags)
 	take := func(names string) (taken []*kong.Flag) {
 		for name := range strings.FieldsSeq(names) {
@@ -91,6 +93,7 @@ func groupFlags(command *kong.Node) []*kong.Flag {
 		}
 		return taken
 	}
+
 	ordered := take(common)
 	for _, group := range flagGroups {
 		flags := take(group.flags)

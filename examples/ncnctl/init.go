@@ -86,7 +86,12 @@ func (c *initCmd) Run(ctx context.Context, a *app) error {
 		printLogin(a, login, file)
 	}
 
-	var next []string
+	printAdvice(a.stderr, advice.Next(c.listNextCommands(a, file)...))
+	return nil
+}
+
+// listNextCommands returns the commands that complete the setup of a new site.
+func (c *initCmd) listNextCommands(a *app, file string) (next []string) {
 	switch c.Kind {
 	case "csm":
 		next = []string{a.formatNcnctlCommand("init-store")}
@@ -94,8 +99,7 @@ func (c *initCmd) Run(ctx context.Context, a *app) error {
 		root := filepath.Join(filepath.Dir(file), "boot")
 		next = []string{"ncnctl bootsrv init --installer fai " + root, a.formatNcnctlCommand("init-store")}
 	}
-	printAdvice(a.stderr, advice.Next(append(next, a.formatNcnctlCommand("doctor"))...))
-	return nil
+	return append(next, a.formatNcnctlCommand("doctor"))
 }
 
 // recordLogin writes the user's SSH settings into the site file. A rejected login is an error, so
@@ -130,10 +134,11 @@ func (c *initCmd) recordLogin(ctx context.Context, a *app, file string) (site.Lo
 }
 
 func printLogin(a *app, l site.Login, file string) {
-	user, keys := cmp.Or(l.User, "from the SSH config"), l.Key
+	user := cmp.Or(l.User, "from the SSH config")
 	if l.Sudo {
 		user += ", with sudo"
 	}
+	keys := l.Key
 	if l.Agent {
 		keys = joinNonEmpty(", ", keys, "ssh-agent")
 	}
@@ -154,6 +159,7 @@ func printLogin(a *app, l site.Login, file string) {
 	default:
 		a.stderr.printf("Warning: could not log in: %s", formatCause(l.Err, ""))
 	}
+
 	isAboutSSH := hostOfError(l.Err) != "" || errors.Is(l.Err, lifecycle.Invalid) // not about listing the nodes
 	if l.Node == "" && isAboutSSH {
 		a.stderr.printf("Hint: To change the user or key, delete %s and rerun init with --ssh-user or --ssh-key.", file)
@@ -186,16 +192,16 @@ func (c *initCmd) writeFiles(a *app, file string) error {
 		return site.WriteTemplateFile(file, c.Kind, c.Cluster, c.Hosts...)
 	}
 
-	own := filepath.Join(filepath.Dir(file), "known_hosts") // as the template names it
+	dest := filepath.Join(filepath.Dir(file), "known_hosts") // as the template names it
 	source := cmp.Or(c.KnownHosts, rootKnownHosts)
-	if isSameFile(own, source) || isSameFile(own, rootKnownHosts) || isSameFile(own, file) {
-		return lifecycle.Invalid.Errorf("%s must be a separate file; set --site to a file in another directory", own)
+	if isSameFile(dest, source) || isSameFile(dest, rootKnownHosts) || isSameFile(dest, file) {
+		return lifecycle.Invalid.Errorf("%s must be a separate file; set --site to a file in another directory", dest)
 	}
-	if _, err := os.Lstat(own); err == nil {
+	if _, err := os.Lstat(dest); err == nil {
 		if c.KnownHosts != "" {
-			return lifecycle.Conflict.Errorf("%s exists and may have newer keys; omit --known-hosts to keep it", own)
+			return lifecycle.Conflict.Errorf("%s exists and may have newer keys; omit --known-hosts to keep it", dest)
 		}
-		a.stderr.printf("Keeping the existing %s", own)
+		a.stderr.printf("Keeping the existing %s", dest)
 		return site.WriteTemplateFile(file, c.Kind, c.Cluster, c.Hosts...)
 	}
 
@@ -206,11 +212,11 @@ func (c *initCmd) writeFiles(a *app, file string) error {
 	if err := site.WriteTemplateFile(file, c.Kind, c.Cluster, c.Hosts...); err != nil {
 		return err
 	}
-	if err := renameio.WriteFile(own, keys, 0o600); err != nil {
+	if err := renameio.WriteFile(dest, keys, 0o600); err != nil {
 		return lifecycle.Unavailable.Errorf("%w", errors.Join(err, os.Remove(file)))
 	}
 	a.stderr.printf("Wrote %s with the %d lines of %s; doctor names each node whose key is missing",
-		own, bytes.Count(keys, []byte("\n")), source)
+		dest, bytes.Count(keys, []byte("\n")), source)
 	return nil
 }
 

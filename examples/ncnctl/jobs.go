@@ -1,17 +1,12 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
 
-	"golang.org/x/sync/errgroup"
-
-	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -30,9 +25,10 @@ func (c *jobsCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 	if len(list) == 0 && listErr != nil {
 		return listErr
 	}
-	err := a.printInOutputFormat(map[string]any{
-		"cluster": a.site.File.Cluster, "jobs": append([]job.Status{}, list...),
-	}, func() {
+
+	// Copy the list, so that an empty one is encoded as [] rather than null.
+	data := map[string]any{"cluster": a.site.File.Cluster, "jobs": append([]job.Status{}, list...)}
+	err := a.printInOutputFormat(data, func() {
 		if len(list) == 0 {
 			a.stderr.printf("no jobs")
 			return
@@ -73,6 +69,7 @@ func summarizeJobNodes(j job.Status) string {
 	} else if len(names) > 1 {
 		text = fmt.Sprintf("%s +%d", names[0], len(names)-1)
 	}
+
 	state := labelJobState(j)
 	if slices.ContainsFunc(j.Hosts, func(h job.HostStatus) bool { return labelHost(j, h) != state }) {
 		return joinNonEmpty(" ", text, "("+formatHostStateCounts(j)+")")
@@ -85,37 +82,14 @@ func (c *jobsCmd) listJobs(ctx context.Context, jobs *job.Service) ([]job.Status
 	if !slices.Contains(ncn.Ops(), ncn.Op(c.Kind)) {
 		return jobs.List(ctx, filter)
 	}
-	filter.Kind, filter.Limit = ncn.Spec{}.JobKind(), 0
+
+	// The service cannot filter by operation, so list all node jobs and apply the limit here.
+	filter.Kind = ncn.Spec{}.JobKind()
+	filter.Limit = 0
 	list, err := jobs.List(ctx, filter)
 	list = slices.DeleteFunc(list, func(j job.Status) bool { return j.Operation != c.Kind })
 	if c.Limit > 0 {
 		list = list[:min(len(list), c.Limit)]
 	}
 	return list, err
-}
-
-type serveCmd struct{}
-
-// Help says what stops the server.
-func (*serveCmd) Help() string {
-	return "Ctrl-C or a closed pipe (| head) stops the server. " +
-		"A reboot or reinstall that is already under way will complete first. Jobs are not paused, " +
-		"so they resume when a server starts again.\n\nIf the site file sets installer.netboot, " +
-		"this command also runs the boot server."
-}
-
-// Run runs all jobs, including those that other programs made, until the user stops the program.
-func (*serveCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Service) error {
-	p := a.startProgressDisplay(ctx, jobs)
-	defer p.close()
-	a.stderr.printf("running the jobs of %s; Ctrl-C stops this server", s.File.Cluster)
-	ctx, end := context.WithCancel(ctx)
-	group, ctx := errgroup.WithContext(ctx)
-	group.Go(func() error { return s.ServeNetboot(ctx) })
-	err := jobs.With(lifecycle.WithObserver(p.handleEvent)).Serve(ctx)
-	if a.isSignaled.Load() && ctx.Err() != nil {
-		a.printStatesOfOpenJobs(ctx, jobs)
-	}
-	end()
-	return cmp.Or(group.Wait(), err)
 }

@@ -50,20 +50,20 @@ func printDroppedItems(w *console, details *ncn.PreviewDetails) {
 	}
 }
 
-func describeLock(e ncn.MaintenanceLock) string {
+func describeLock(lock ncn.MaintenanceLock) string {
 	text := fmt.Sprintf("%s; job %s (%s) since %s",
-		e.State, e.Job, joinNonEmpty(" by ", string(e.Op), e.Actor), formatTime(e.Since))
-	return joinNonEmpty("; pending ", text, describePending(e))
+		lock.State, lock.Job, joinNonEmpty(" by ", string(lock.Op), lock.Actor), formatTime(lock.Since))
+	return joinNonEmpty("; pending ", text, describePending(lock))
 }
 
-func describePending(e ncn.MaintenanceLock) string {
+func describePending(lock ncn.MaintenanceLock) string {
 	list := func(noun string, names []string) string {
 		if len(names) == 0 {
 			return ""
 		}
 		return noun + ": " + strings.Join(names, ", ")
 	}
-	return joinNonEmpty("; ", list("actions", e.Actions), list("checks", e.Checks))
+	return joinNonEmpty("; ", list("actions", lock.Actions), list("checks", lock.Checks))
 }
 
 // printLocks prints nothing for an empty lock table.
@@ -72,14 +72,14 @@ func (a *app) printLocks(locks []ncn.MaintenanceLock) {
 		return
 	}
 	rows := [][]string{{"LOCKED", "STATE", "JOB", "AGE", "OPERATION", "USER", "SINCE", "HEARTBEAT", "PENDING"}}
-	for _, e := range locks {
+	for _, lock := range locks {
 		heartbeat := ""
-		if !e.Heartbeat.IsZero() {
-			heartbeat = formatTime(e.Heartbeat)
+		if !lock.Heartbeat.IsZero() {
+			heartbeat = formatTime(lock.Heartbeat)
 		}
 		rows = append(rows, []string{
-			e.Node, string(e.State), e.Job, formatAge(e.Since), string(e.Op), e.Actor, formatTime(e.Since), heartbeat,
-			describePending(e),
+			lock.Node, string(lock.State), lock.Job, formatAge(lock.Since), string(lock.Op), lock.Actor,
+			formatTime(lock.Since), heartbeat, describePending(lock),
 		})
 	}
 	a.stdout.printBlankLine()

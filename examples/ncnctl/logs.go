@@ -47,6 +47,7 @@ func (c *logsCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Servi
 		err := lifecycle.Invalid.Errorf("--follow prints only text; leave out -o %s", a.Output)
 		return &commandError{err: err, code: exitUsage, help: advice.Next("ncnctl logs --help")}
 	}
+
 	id, host, err := c.locateJob(ctx, a, jobs)
 	if err != nil {
 		return err
@@ -158,7 +159,8 @@ func listStepAttempts(h job.HostStatus, records []journal.Record) (entries []log
 	var previous time.Time
 	for _, r := range records {
 		entry := logEntry{Host: h.Name, Step: r.Step, Summary: summaries[r.Step], Started: r.Time, Outcome: "begun"}
-		switch last := len(entries) - 1; r.Type {
+		last := len(entries) - 1
+		switch r.Type {
 		case journal.RecordWait:
 			continue
 		case journal.RecordIntent:
@@ -169,7 +171,8 @@ func listStepAttempts(h job.HostStatus, records []journal.Record) (entries []log
 			entry.Started, entry.Ended = previous, r.Time
 			entry.Outcome = string(r.Outcome)
 			entry.Message = r.Message
-			if last >= 0 && entries[last].Step == r.Step && entries[last].Ended.IsZero() {
+			hasIntent := last >= 0 && entries[last].Step == r.Step && entries[last].Ended.IsZero()
+			if hasIntent {
 				entry.Started = entries[last].Started
 				entries = entries[:last]
 			}

@@ -28,15 +28,23 @@ func (*moveCmd) Help() string {
 // Run moves the controller and prints how to continue with the open jobs.
 func (c *moveCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 	dir := cmp.Or(c.Dir, path.Join("/var/lib/ncnctl", s.File.Cluster))
-	if err := s.MoveStateToNode(ctx, c.Node, dir); errors.Is(err, lifecycle.Unknown) {
+	err := s.MoveStateToNode(ctx, c.Node, dir)
+	if errors.Is(err, lifecycle.Unknown) { // an interrupted move can be repeated
 		return errorWithAdvice(err, a.formatOriginalCommand())
-	} else if err != nil {
+	}
+	if err != nil {
 		return err
 	}
-	err := a.printInOutputFormat(map[string]string{"node": c.Node, "dir": dir}, func() {
+
+	err = a.printInOutputFormat(map[string]string{"node": c.Node, "dir": dir}, func() {
 		a.stdout.printf("moved to %s:%s", c.Node, dir)
 	})
+	printAdvice(a.stderr, c.adviseAfterMove(ctx, s, dir))
+	return err
+}
 
+// adviseAfterMove says what the installer needs on the new node, and how to continue the open jobs.
+func (c *moveCmd) adviseAfterMove(ctx context.Context, s *site.Site, dir string) advice.Text {
 	var help advice.Text
 	switch in := s.File.Installer; {
 	case in == nil:
@@ -46,12 +54,12 @@ func (c *moveCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 	default:
 		help.Hints = []string{"before a rebuild, install the programs of installer.commands on " + c.Node}
 	}
+
 	open, _ := s.Jobs().List(ctx, job.Filter{Open: true}) // advice is optional
 	for _, j := range open {
 		help.Next = append(help.Next, advice.Command{Line: formatSSHNcnctlCommand(c.Node, dir, "continue", j.ID)})
 	}
-	printAdvice(a.stderr, help.WithNext(advice.Command{Line: formatSSHNcnctlCommand(c.Node, dir, "jobs")}))
-	return err
+	return help.WithNext(advice.Command{Line: formatSSHNcnctlCommand(c.Node, dir, "jobs")})
 }
 
 // formatSSHNcnctlCommand returns a command line that runs ncnctl over SSH, for a site that was

@@ -50,15 +50,7 @@ func (c *nodesCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Serv
 	if err != nil {
 		a.stderr.printf("some jobs could not be read: %s", formatCause(err, ""))
 	}
-	jobOf := map[string]string{}
-	for _, j := range open {
-		for _, h := range j.Hosts {
-			isFirstWaiting := h.State == job.HostWaiting && jobOf[h.Name] == ""
-			if h.State == job.HostRunning || isFirstWaiting {
-				jobOf[h.Name] = j.ID
-			}
-		}
-	}
+	jobOf := mapNodesToJobs(open)
 
 	views := []nodeView{}
 	for _, n := range states {
@@ -78,6 +70,21 @@ func (c *nodesCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Serv
 	})
 }
 
+// mapNodesToJobs returns the ID of the job that is working on each node, or else of the first job
+// in which the node is waiting.
+func mapNodesToJobs(open []job.Status) map[string]string {
+	jobOf := map[string]string{}
+	for _, j := range open {
+		for _, h := range j.Hosts {
+			isFirstWaiting := h.State == job.HostWaiting && jobOf[h.Name] == ""
+			if h.State == job.HostRunning || isFirstWaiting {
+				jobOf[h.Name] = j.ID
+			}
+		}
+	}
+	return jobOf
+}
+
 // listLocks returns the maintenance locks of the selected nodes. If no nodes are named, this
 // includes nodes that have left the inventory.
 func (c *nodesCmd) listLocks(ctx context.Context, s *ncn.Site, states []ncn.NodeState) ([]ncn.MaintenanceLock, error) {
@@ -89,13 +96,14 @@ func (c *nodesCmd) listLocks(ctx context.Context, s *ncn.Site, states []ncn.Node
 	if err != nil {
 		return nil, err
 	}
+
 	selectsAll := len(c.Hosts) == 0 && c.Selector == nil
-	for _, e := range locks {
-		isNamed := slices.ContainsFunc(states, func(n ncn.NodeState) bool { return n.Node == e.Node })
+	for _, lock := range locks {
+		isNamed := slices.ContainsFunc(states, func(n ncn.NodeState) bool { return n.Node == lock.Node })
 		matchesName := selectsAll || isNamed
-		matchesRole := c.Role == "" || c.Role == string(e.Role)
+		matchesRole := c.Role == "" || c.Role == string(lock.Role)
 		if matchesName && matchesRole {
-			selected = append(selected, e)
+			selected = append(selected, lock)
 		}
 	}
 	return selected, nil
@@ -154,6 +162,7 @@ func formatNodeStatus(n ncn.NodeState) string {
 			unusual = append(unusual, word)
 		}
 	}
+
 	isReachable := n.Reachability == ncn.NodeReachable
 	isAlive := n.Reachability == ncn.NodeAlive
 	isOff := n.Reachability == ncn.NodeOff || n.Reachability == ncn.NodeReportedOff

@@ -55,33 +55,22 @@ func (j *nodeJob) submitSpec(ctx context.Context, a *app, spec ncn.Spec) error {
 // review returns what the user must see before spec is submitted. It changes nothing, except
 // that a rollback that cannot start yet pauses its upgrade.
 func (j *nodeJob) review(ctx context.Context, a *app, jobs *job.Service, spec ncn.Spec) (jobReview, error) {
-	s, acceptsShown := a.site.NCN, j.consent.AcceptShown != ""
-	if !spec.Op.Disrupts() && !dropsPending(spec) && !j.DryRun && !acceptsShown {
+	needsPreview := spec.Op.Disrupts() || dropsPending(spec) || j.DryRun || j.consent.AcceptShown != ""
+	if !needsPreview {
 		return jobReview{Preview: job.Preview{Spec: spec}}, nil
 	}
 
-	printWait := func(n ncn.NodePreview) {
-		a.stderr.printf("%s is waiting, and cannot be planned yet: %s", n.Node, n.WaitReason)
-		if spec.Op == ncn.OpRollback {
-			p, _ := jobs.Preview(ctx, spec, j.previewOptions()...) // the next preview reports the error
-			a.pauseJobsInTheWay(ctx, jobs, p)
-		}
-	}
-	preview := func() (job.Preview, error) {
-		if j.DryRun {
-			return jobs.Preview(ctx, spec, j.previewOptions()...)
-		}
-		return s.AwaitPreview(ctx, jobs, spec, printWait, j.previewOptions()...)
-	}
-	p, err := preview()
-	if err == nil && acceptsShown {
+	p, err := j.previewSpec(ctx, a, jobs, spec)
+	if err == nil && j.consent.AcceptShown != "" {
 		spec = ncn.PreviewDetailsOf(p).AcceptLosses(spec, j.consent.AcceptShown)
-		p, err = preview() // an acceptance can change the plan
+		p, err = j.previewSpec(ctx, a, jobs, spec) // an acceptance can change the plan
 	}
+
 	if errors.As(err, new(*lifecycle.LockedError)) && needsNoJob(p) {
-		// Another job that has not started on these nodes is not in the way of doing nothing.
+		// There is no work, so ignore the other job unless it has already locked one of the nodes.
 		if locked, readErr := a.listLockedNodes(ctx, spec.Hosts); readErr == nil && len(locked) == 0 {
-			p, err = job.Preview{Spec: spec, Details: p.Details, Job: job.Status{Operation: string(spec.Op)}}, nil
+			p = job.Preview{Spec: spec, Details: p.Details, Job: job.Status{Operation: string(spec.Op)}}
+			err = nil
 		}
 	}
 	if errors.As(err, new(*ncn.ConsentError)) {
@@ -100,6 +89,23 @@ func (j *nodeJob) review(ctx context.Context, a *app, jobs *job.Service, spec nc
 		r.describe = func(w *console) { printDroppedItems(w, ncn.PreviewDetailsOf(p)) }
 	}
 	return r, nil
+}
+
+// previewSpec returns the preview of a job. Except in a dry run, it waits for the nodes that cannot
+// be planned yet.
+func (j *nodeJob) previewSpec(ctx context.Context, a *app, jobs *job.Service, spec ncn.Spec) (job.Preview, error) {
+	if j.DryRun {
+		return jobs.Preview(ctx, spec, j.previewOptions()...)
+	}
+
+	onWait := func(n ncn.NodePreview) {
+		a.stderr.printf("%s is waiting, and cannot be planned yet: %s", n.Node, n.WaitReason)
+		if spec.Op == ncn.OpRollback {
+			p, _ := jobs.Preview(ctx, spec, j.previewOptions()...) // the next preview reports the error
+			a.pauseJobsInTheWay(ctx, jobs, p)
+		}
+	}
+	return a.site.NCN.AwaitPreview(ctx, jobs, spec, onWait, j.previewOptions()...)
 }
 
 func (a *app) newNodeReview(p job.Preview, isDryRun bool) jobReview {
@@ -178,8 +184,7 @@ func (*rebuildCmd) Help() string {
 // Run rebuilds the nodes.
 func (c *rebuildCmd) Run(ctx context.Context, a *app) error {
 	c.consent = c.Recovery
-	spec := ncn.Spec{Op: ncn.OpRebuild}
-	spec.Image, spec.Docs, spec.Configuration = c.Image.value, c.Docs, c.Configuration
+	spec := ncn.Spec{Op: ncn.OpRebuild, Image: c.Image.value, Docs: c.Docs, Configuration: c.Configuration}
 	return c.submitRollingSpec(ctx, a, spec)
 }
 
@@ -208,10 +213,16 @@ func (*upgradeCmd) Help() string {
 // Run upgrades the nodes.
 func (c *upgradeCmd) Run(ctx context.Context, a *app) error {
 	c.consent = c.Recovery
-	spec := ncn.Spec{Op: ncn.OpUpgrade}
-	spec.Image, spec.StorageImage, spec.Docs = c.Image.value, c.StorageImage.value, c.Docs
-	spec.WorkerImage = c.WorkerImage.value
-	spec.Configuration, spec.StorageConfiguration = c.Configuration, c.StorageConfiguration
+	spec := ncn.Spec{
+		Op:                   ncn.OpUpgrade,
+		Image:                c.Image.value,
+		WorkerImage:          c.WorkerImage.value,
+		StorageImage:         c.StorageImage.value,
+		Docs:                 c.Docs,
+		Configuration:        c.Configuration,
+		StorageConfiguration: c.StorageConfiguration,
+	}
+
 	err := c.submitRollingSpec(ctx, a, spec)
 	cannotInstall := a.site != nil && a.site.NCN.Installer == nil
 	if cannotInstall && lifecycle.KindOf(err) == lifecycle.Invalid {
@@ -339,9 +350,12 @@ func (*stepCmd) Help() string {
 func (c *stepCmd) Run(ctx context.Context, a *app) error {
 	c.consent = recoveryFlags{From: c.From, acceptFlags: c.acceptFlags}
 	spec := ncn.Spec{
-		Op: ncn.Op(c.Name), Paths: c.Path, Image: c.Image.value,
+		Op:            ncn.Op(c.Name),
+		Paths:         c.Path,
+		Image:         c.Image.value,
 		GlobalData:    parseJSONOrTextValues(c.Global),
-		Configuration: c.Configuration, Actions: usesOf(c.Action),
+		Configuration: c.Configuration,
+		Actions:       usesOf(c.Action),
 	}
 	if len(c.Suite) > 0 || c.Once {
 		spec.Validate = &ncn.ValidateArgs{Suites: c.Suite, Once: c.Once}

@@ -96,16 +96,19 @@ type phase struct {
 
 // groupIntoPhases folds the steps of a run, in the order in which they ran, into phases.
 func groupIntoPhases(steps []stepProgress, titles map[string]string) (phases []phase) {
-	current, hasFailed := "", false
+	current := "" // the title that a step without its own inherits
+	hasFailed := false
 	for _, step := range steps {
-		title, isMinor := cmp.Or(titles[step.id], current), false
+		title := cmp.Or(titles[step.id], current)
+		isMinor := false
 		action, isAction := strings.CutPrefix(step.id, "action-")
 		switch {
 		case hasFailed, isCleanupStep(step.id):
 			title, isMinor = cleanupTitle, true
 		case isAction:
 			name, _, _ := strings.Cut(action, "/")
-			title, current = "Action "+name, ""
+			title = "Action " + name
+			current = ""
 		case title != "":
 			current = title
 		case strings.HasPrefix(step.id, "check-"):
@@ -213,12 +216,16 @@ func listBegunSteps(h job.HostStatus) (steps []stepProgress) {
 		if s.Outcome == "" && !s.Begun {
 			continue
 		}
-		step.end, step.outcome = s.Time, cmp.Or(s.Outcome, lifecycle.OutcomeInterrupted)
-		step.message, step.isWarning = s.Message, s.Warning
+
+		step.end = s.Time
+		step.outcome = cmp.Or(s.Outcome, lifecycle.OutcomeInterrupted)
+		step.message = s.Message
+		step.isWarning = s.Warning
 		if s.ID == h.FailedStep {
 			step.errorKind = h.ErrorKind
 		}
-		steps, previous = append(steps, step), s.Time
+		steps = append(steps, step)
+		previous = s.Time
 	}
 	return steps
 }

@@ -40,10 +40,15 @@ func removeZoneFlagsOfUpgrade(parser *kong.Kong) error {
 
 func (f policyFlags) toPolicy() rollout.Policy {
 	p := rollout.Policy{
-		MaxConcurrent: f.MaxConcurrent, MaxUnavailable: f.MaxUnavailable, Canary: f.Canary,
-		NotBefore: f.NotBefore, NotAfter: f.NotAfter,
-		Waves:  rollout.Waves{Size: f.Wave, Soak: lifecycle.Duration(f.Soak)},
-		Budget: rollout.Budget{Total: f.FailureBudget}, MaxPerGroup: f.MaxPerZone, Serial: f.ZoneByZone,
+		MaxConcurrent:  f.MaxConcurrent,
+		MaxUnavailable: f.MaxUnavailable,
+		MaxPerGroup:    f.MaxPerZone,
+		Serial:         f.ZoneByZone,
+		Canary:         f.Canary,
+		Waves:          rollout.Waves{Size: f.Wave, Soak: lifecycle.Duration(f.Soak)},
+		Budget:         rollout.Budget{Total: f.FailureBudget},
+		NotBefore:      f.NotBefore,
+		NotAfter:       f.NotAfter,
 	}
 	for _, w := range f.Window {
 		p.Windows = append(p.Windows, w.Window)
@@ -126,19 +131,22 @@ func describePolicy(p rollout.Policy, hosts int, keepsGoing bool) string {
 			parts = append(parts, fmt.Sprintf(format, args...))
 		}
 	}
+
 	var unset rollout.IntOrPercent
 	add(p.MaxUnavailable != unset, "at most %d unavailable", p.MaxUnavailable.HostCount(hosts))
 	add(p.Budget.Total == unset && !keepsGoing, "halts at the first failure")
 	add(p.Budget.Total == unset && keepsGoing, "continues after a failure")
 	add(p.Budget.Total != unset, "up to %s may fail", p.Budget.Total)
+
 	add(p.Canary == 1, "1 canary node")
 	add(p.Canary > 1, "%d canary nodes", p.Canary)
 	add(p.Waves.Size != unset, "waves of %s", p.Waves.Size)
 	hasWaves := p.Canary > 0 || p.Waves.Size != unset
 	add(p.Waves.Soak > 0 && hasWaves, "%v between waves", p.Waves.Soak)
 	add(p.Waves.Soak > 0 && !hasWaves, "%v between nodes", p.Waves.Soak)
+
 	for _, w := range p.Windows {
-		add(true, "nodes start only during %s", formatWindow(w))
+		parts = append(parts, "nodes start only during "+formatWindow(w))
 	}
 	add(!p.NotBefore.IsZero(), "not before %s", formatTime(p.NotBefore))
 	add(!p.NotAfter.IsZero(), "no node starts after %s", formatTime(p.NotAfter))

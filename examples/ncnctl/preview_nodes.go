@@ -19,15 +19,30 @@ import (
 // maxNodesInFull is the largest number of nodes for which a confirmation prompt lists each disk.
 const maxNodesInFull = 3
 
-// printPreviewDetails prints what a request does to each node, and which data is lost. Similar
-// nodes share one entry, and only the site's own checks are listed, unless --verbose is set.
+// printPreviewDetails prints what a request does to each node, and which data is lost.
 func (a *app) printPreviewDetails(
 	w *console, spec ncn.Spec, details *ncn.PreviewDetails, skipped []string, isDryRun bool,
 ) {
-	s := a.site.NCN
 	nodes := slices.DeleteFunc(slices.Clone(details.Nodes), func(n ncn.NodePreview) bool {
 		return slices.Contains(skipped, n.Node)
 	})
+	a.printNodeEntries(w, spec, nodes, isDryRun)
+
+	if spec.Op == ncn.OpRollback {
+		w.printField("Skipped (not affected by the change)", strings.Join(skipped, ", "))
+	} else {
+		w.printField("Skipped (nothing to do)", strings.Join(skipped, ", "))
+	}
+	w.printField("Actions that run once for the job", strings.Join(details.Actions, ", "))
+
+	a.printJobRisks(w, spec, details, nodes)
+}
+
+// printNodeEntries prints an entry for each node. Unless --verbose is set, similar nodes share one
+// entry, and only the site's own checks are listed.
+func (a *app) printNodeEntries(w *console, spec ncn.Spec, nodes []ncn.NodePreview, isDryRun bool) {
+	s := a.site.NCN
+	nodes = slices.Clone(nodes)
 	if !a.Verbose {
 		nodes = withOnlySiteChecks(s, nodes)
 	}
@@ -44,6 +59,7 @@ func (a *app) printPreviewDetails(
 		}
 		return listsDisks && len(n.Erases)+len(n.ErasesAtBoot)+len(n.KeptDisks) > 0
 	}
+
 	for _, group := range groupNodes(nodes, keepApart) {
 		var entry bytes.Buffer
 		printEntry(&console{w: &entry, size: w.size}, s, spec, group)
@@ -53,13 +69,10 @@ func (a *app) printPreviewDetails(
 		w.printf("%s", formatEntryHeading(group))
 		fmt.Fprint(w, entry.String())
 	}
+}
 
-	if spec.Op == ncn.OpRollback {
-		w.printField("Skipped (not affected by the change)", strings.Join(skipped, ", "))
-	} else {
-		w.printField("Skipped (nothing to do)", strings.Join(skipped, ", "))
-	}
-	w.printField("Actions that run once for the job", strings.Join(details.Actions, ", "))
+// printJobRisks prints the warnings that apply to the whole job. nodes omits the skipped nodes.
+func (a *app) printJobRisks(w *console, spec ncn.Spec, details *ncn.PreviewDetails, nodes []ncn.NodePreview) {
 	if slices.ContainsFunc(details.Nodes, func(n ncn.NodePreview) bool { return n.Drains }) {
 		printEvictionPolicy(w, spec.Drain)
 	}
@@ -74,6 +87,7 @@ func (a *app) printPreviewDetails(
 		w.printf("WARNING: the etcd snapshot contains all Secrets, and will be stored unencrypted. " +
 			"To encrypt it, set encrypt in the site file.")
 	}
+
 	if spec.Force != "" {
 		w.printf("WARNING: %s", describeRiskOfForce(spec.Op, details.Nodes))
 	}
@@ -125,12 +139,16 @@ func isUnusual(n ncn.NodePreview) bool {
 	return n.Unreachable || n.Armed || n.Backup != "" || len(n.OSDs)+len(n.Losses) > 0
 }
 
+// withoutIdentity clears the fields that may differ between the nodes of one group.
 func withoutIdentity(n ncn.NodePreview) ncn.NodePreview {
 	n.Node, n.XName = "", ""
 	n.Idle = isLeftAlone(n)
-	n.Err, n.Refused, n.Blocked = nil, "", nil
+	n.Err = nil
+	n.Refused = ""
+	n.Blocked = nil
 	n.UnevictablePods = nil // with Longhorn, each node has its own
 	n.StuckPods = nil
+
 	for _, disks := range []*[]ncn.Disk{&n.Erases, &n.ErasesAtBoot, &n.KeptDisks} {
 		var alike []ncn.Disk
 		for _, d := range *disks {
@@ -174,6 +192,7 @@ func printEntry(w *console, s *ncn.Site, spec ncn.Spec, group []ncn.NodePreview)
 	}
 	printLosses(w, "  ", n.Node, n.Losses)
 	w.printField("  Backup to restore", n.Backup)
+
 	warnOfUnreachableNode(w, s, n)
 	if n.Unreachable && !n.Alive { // a node that seems alive has its own warning
 		w.printf("  WARNING: changes on %s that are not in the restored backup will be lost.", n.Node)
@@ -290,10 +309,8 @@ func warnOfUnreachableNode(w *console, s *ncn.Site, n ncn.NodePreview) {
 	case n.Unreachable && n.DisksNotEnforced:
 		w.printf("  WARNING: %s is unreachable, so its disks cannot be listed. All of them may be erased.", n.Node)
 	case n.Unreachable && keepsOSDs:
-		w.printf(
-			"  WARNING: %s is unreachable, so its disks cannot be listed. Its system disks will be erased.",
-			n.Node,
-		)
+		w.printf("  WARNING: %s is unreachable, so its disks cannot be listed. Its system disks will be erased.",
+			n.Node)
 	case n.Unreachable:
 		w.printf("  WARNING: %s is unreachable, so its disks cannot be listed. All of them will be erased.", n.Node)
 	}
@@ -335,6 +352,7 @@ func warnOfUnevictablePods(w *console, p job.Preview, isDryRun bool) {
 		for _, pod := range n.UnevictablePods {
 			switch {
 			case isAboutPod(p.Err(), pod.Pod), n.Deferred && isAboutPod(n.Err, pod.Pod):
+				continue
 			case isDryRun:
 				w.printf("WARNING: the drain of %s would wait for %s: %s", n.Node, pod.Pod, pod.Reason)
 			case pod.NeedsAttention: // an operator such as Longhorn relaxes the other budgets

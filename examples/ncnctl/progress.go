@@ -43,11 +43,11 @@ type progressView interface {
 // jobProgress is a running job.
 type jobProgress struct {
 	id                   string
-	titles               map[string]string // of the phases
-	done, skipped, total int               // hosts
+	titles               map[string]string // phase titles by step ID
+	done, skipped, total int               // numbers of hosts
 	wait                 notice
-	nodes                []*nodeProgress // that are running
-	failures             []*nodeProgress // that have failed, even if their cleanup is still running
+	nodes                []*nodeProgress // the running nodes
+	failures             []*nodeProgress // the failed nodes, even if their cleanup is still running
 }
 
 func newJobProgress(begin lifecycle.Event, s job.Status) *jobProgress {
@@ -78,11 +78,11 @@ func (j *jobProgress) hasOneNode() bool { return j.total <= 1 }
 type nodeProgress struct {
 	name, run   string
 	start       time.Time
-	titles      map[string]string // of the phases
+	titles      map[string]string // phase titles by step ID
 	steps       []stepProgress
 	shownPhases int
 	wait        notice
-	cause       notice // of the first failure
+	cause       notice // the node's first failure
 }
 
 // notice is a text that deserves attention if it lasts, such as the reason for a wait.
@@ -209,7 +209,8 @@ func (p *progressDisplay) applyNodeEvent(e lifecycle.Event) {
 			j.failures = slices.DeleteFunc(j.failures, func(other *nodeProgress) bool { return other == n })
 		}
 		n.beginStep(e)
-		p.showEndedPhases(j, n, false)
+		phases := groupIntoPhases(n.steps, n.titles)
+		p.showEndedPhases(j, n, phases[:len(phases)-1]) // the last phase is still running
 		p.view.stepChanged(n)
 	case lifecycle.EventWait:
 		if e.Step != "" { // any other wait has a complete message
@@ -223,7 +224,7 @@ func (p *progressDisplay) applyNodeEvent(e lifecycle.Event) {
 			j.noteFailure(n, e.Step+": "+e.Detail, e.Time)
 		}
 	case lifecycle.EventHostEnd:
-		p.showEndedPhases(j, n, true)
+		p.showEndedPhases(j, n, groupIntoPhases(n.steps, n.titles))
 		p.endNode(j, n, e)
 	}
 }
@@ -246,12 +247,8 @@ func (p *progressDisplay) endNode(j *jobProgress, n *nodeProgress, e lifecycle.E
 	p.view.nodeEnded(j, n, e)
 }
 
-// showEndedPhases passes the phases that have ended since the last call to the view.
-func (p *progressDisplay) showEndedPhases(j *jobProgress, n *nodeProgress, hasNodeEnded bool) {
-	ended := groupIntoPhases(n.steps, n.titles)
-	if !hasNodeEnded {
-		ended = ended[:len(ended)-1]
-	}
+// showEndedPhases passes those of the ended phases to the view that it has not seen yet.
+func (p *progressDisplay) showEndedPhases(j *jobProgress, n *nodeProgress, ended []phase) {
 	for ; n.shownPhases < len(ended); n.shownPhases++ {
 		p.view.phaseEnded(j, n, ended[n.shownPhases])
 	}
@@ -270,6 +267,7 @@ func (p *progressDisplay) findOrAddNode(e lifecycle.Event) (*jobProgress, *nodeP
 		j = &jobProgress{id: e.Job, titles: phaseTitles}
 		p.jobs = append(p.jobs, j)
 	}
+
 	// A run's target differs from the host's name in a post-upgrade, so either identifies the node.
 	isSame := func(n *nodeProgress) bool {
 		isSameRun := n.run != "" && n.run == e.Run
@@ -278,6 +276,7 @@ func (p *progressDisplay) findOrAddNode(e lifecycle.Event) (*jobProgress, *nodeP
 	if i := slices.IndexFunc(j.nodes, isSame); i >= 0 {
 		return j, j.nodes[i]
 	}
+
 	n := &nodeProgress{name: e.Node, run: e.Run, start: e.Time, titles: j.titles}
 	j.nodes = append(j.nodes, n)
 	return j, n
@@ -299,9 +298,13 @@ func (n *nodeProgress) endStep(e lifecycle.Event) {
 	if !n.isAtStep(e.Step) { // another process has begun the step
 		n.beginStep(e)
 	}
+
 	step := &n.steps[len(n.steps)-1]
-	step.end, step.outcome, step.errorKind = e.Time, e.Outcome, e.ErrorKind
-	step.message, step.isWarning = e.Detail, e.Warning
+	step.end = e.Time
+	step.outcome = e.Outcome
+	step.errorKind = e.ErrorKind
+	step.message = e.Detail
+	step.isWarning = e.Warning
 	n.wait.set("", e.Time)
 }
 

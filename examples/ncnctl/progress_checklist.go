@@ -60,9 +60,12 @@ func (v *checklistView) refresh(jobs []*jobProgress, now time.Time) {
 func (v *checklistView) formatRunningNode(j *jobProgress, n *nodeProgress, now time.Time) []string {
 	p := n.currentPhase()
 	elapsed := formatDuration(p.duration(now).Truncate(time.Second))
-	lines, detail := v.formatRow("", n.name, p.title+" "+elapsed), ""
+
+	lines := v.formatRow("", n.name, p.title+" "+elapsed)
+	detail := ""
 	if j.hasOneNode() {
-		lines, detail = v.formatRow("", p.title, elapsed), p.steps[len(p.steps)-1].summary
+		lines = v.formatRow("", p.title, elapsed)
+		detail = p.steps[len(p.steps)-1].summary
 	}
 	if n.wait.hasLasted(minVisibleWait, now) {
 		detail = n.wait.text

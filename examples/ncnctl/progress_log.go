@@ -19,7 +19,7 @@ const (
 // one for each lasting wait.
 type logView struct {
 	out       *console
-	isQuiet   bool // print only long waits, and failures that the command has not reported for long
+	isQuiet   bool // print only long waits, and failures whose final report is delayed
 	isVerbose bool // print every step instead of phases
 	// printsCauses is set for a server, which does not report a job's failure when the job ends.
 	printsCauses bool
@@ -40,7 +40,7 @@ func (v *logView) stepChanged(n *nodeProgress) {
 	switch {
 	case step.isWarning:
 		v.print(step.end, n.name, step.id, "warning", step.message)
-	case !v.isVerbose:
+	case !v.isVerbose: // phaseEnded prints a summary instead
 	case step.outcome == "":
 		v.print(step.start, n.name, step.id, step.summary)
 	default:

@@ -107,6 +107,7 @@ func splitLossName(ctx context.Context, s *ncn.Site, hosts []string, name string
 		}
 		return node, id, nil
 	}
+
 	named, err := lifecycle.ExpandHosts(node)
 	if err == nil {
 		_, err = s.Hosts(ctx, named...)
@@ -204,12 +205,15 @@ func (f *backupsFlag) Decode(ctx *kong.DecodeContext) error {
 	if !hasNode {
 		node, choice = "", text
 	}
+
 	switch {
 	case choice == "", hasNode && node == "":
 		return errors.New("specify NODE=BACKUP")
 	case (*f)[node] != "":
 		return errors.New("specify one backup per node")
-	case *f == nil:
+	}
+
+	if *f == nil {
 		*f = backupsFlag{}
 	}
 	(*f)[node] = choice
@@ -248,6 +252,7 @@ func (f *disksFlag) Decode(ctx *kong.DecodeContext) error {
 	if id == "" || hasEmptyNode {
 		return errors.New("give ID or NODE=ID, where ID is wwn-WWN or serial-SERIAL")
 	}
+
 	if *f == nil {
 		*f = disksFlag{}
 	}
@@ -267,29 +272,4 @@ func assignBareDisks(disks map[string][]string, hosts []string) error {
 	delete(disks, "")
 	disks[hosts[0]] = ids
 	return nil
-}
-
-type rollbackCmd struct {
-	rollingJob
-	Recovery recoveryFlags `embed:""`
-
-	Configuration string `placeholder:"NAME" help:"CFS configuration to set with the image. Default: unchanged."`
-}
-
-// Help shows examples.
-func (*rollbackCmd) Help() string {
-	return "Reinstalls each node with its previous image. If you select several nodes, " +
-		"only the most recent job that changed their images is undone, and nodes that it did not change are skipped. " +
-		"Any unfinished job that is still rolling out the newer image is paused first.\n\n" +
-		formatExamples(
-			"rollback ncn-w001 --dry-run",
-			"rollback ncn-w001 --unreachable ncn-w001",
-		) + stopHelp
-}
-
-// Run rebuilds the nodes with their earlier images.
-func (c *rollbackCmd) Run(ctx context.Context, a *app) error {
-	c.consent = c.Recovery
-	spec := ncn.Spec{Op: ncn.OpRollback, Configuration: c.Configuration}
-	return c.submitRollingSpec(ctx, a, spec)
 }

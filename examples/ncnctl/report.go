@@ -42,22 +42,31 @@ func (a *app) printJobResult(s job.Status, reported string) {
 		return
 	}
 
-	out := a.stdout
 	if len(s.Hosts) == 1 {
-		h := s.Hosts[0]
-		if h.Name != reported {
-			out.printf("%s", formatJobSummary(s))
-			printWhyJobStopped(out, s)
-			out.printField("  "+h.Name, describeHostProgress(h))
-			printLosses(out, "", h.Name, advice.Losses(h))
-		}
+		printSingleNodeResult(a.stdout, s, reported)
+	} else {
+		a.printMultiNodeResult(s, reported)
+	}
+}
+
+func printSingleNodeResult(out *console, s job.Status, reported string) {
+	h := s.Hosts[0]
+	if h.Name == reported {
 		return
 	}
+	out.printf("%s", formatJobSummary(s))
+	printWhyJobStopped(out, s)
+	out.printField("  "+h.Name, describeHostProgress(h))
+	printLosses(out, "", h.Name, advice.Losses(h))
+}
 
+func (a *app) printMultiNodeResult(s job.Status, reported string) {
+	out := a.stdout
 	isTerminal := out.width() > 0
 	if isTerminal && !a.Quiet {
 		out.printBlankLine()
 	}
+
 	hosts := slices.DeleteFunc(mergeEqualDeferrals(s.Hosts, reported), func(h job.HostStatus) bool {
 		isUntouched := h.State == job.HostWaiting && h.Attempts == 0
 		isSimplyDone := h.State == job.HostDone && h.Message == ""
@@ -66,6 +75,7 @@ func (a *app) printJobResult(s job.Status, reported string) {
 		}
 		return isUntouched
 	})
+
 	out.printf("%s", formatJobSummary(s))
 	printWhyJobStopped(out, s)
 	if len(hosts) > 0 {

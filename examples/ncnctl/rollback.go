@@ -6,7 +6,33 @@ import (
 	"slices"
 
 	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/ncn"
 )
+
+type rollbackCmd struct {
+	rollingJob
+	Recovery recoveryFlags `embed:""`
+
+	Configuration string `placeholder:"NAME" help:"CFS configuration to set with the image. Default: unchanged."`
+}
+
+// Help shows examples.
+func (*rollbackCmd) Help() string {
+	return "Reinstalls each node with its previous image. If you select several nodes, " +
+		"only the most recent job that changed their images is undone, and nodes that it did not change are skipped. " +
+		"Any unfinished job that is still rolling out the newer image is paused first.\n\n" +
+		formatExamples(
+			"rollback ncn-w001 --dry-run",
+			"rollback ncn-w001 --unreachable ncn-w001",
+		) + stopHelp
+}
+
+// Run rebuilds the nodes with their earlier images.
+func (c *rollbackCmd) Run(ctx context.Context, a *app) error {
+	c.consent = c.Recovery
+	spec := ncn.Spec{Op: ncn.OpRollback, Configuration: c.Configuration}
+	return c.submitRollingSpec(ctx, a, spec)
+}
 
 // printJobsToPause prints the other jobs that a request would pause.
 func printJobsToPause(w *console, p job.Preview) {

@@ -25,19 +25,26 @@ func (*showCmd) Help() string {
 		formatExamples("show ncn-w001", "show ID --watch")
 }
 
+// showView is the output of the show command.
+type showView struct {
+	*job.Status
+	Node *ncn.NodeState `json:"node,omitempty"`
+	advice.Text
+}
+
 // Run shows a job, or a node and its job.
 func (c *showCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
-	id, host, err := c.locateJob(ctx, a, jobs)
-	if err == nil && c.Watch {
-		return a.watchJob(ctx, jobs, id)()
+	id, host, locateErr := c.locateJob(ctx, a, jobs)
+	if c.Watch {
+		if locateErr != nil {
+			return locateErr
+		}
+		report := a.watchJob(ctx, jobs, id)
+		return report()
 	}
 
-	var view struct {
-		*job.Status
-		Node *ncn.NodeState `json:"node,omitempty"`
-		advice.Text
-	}
-	if errors.Is(err, lifecycle.NotFound) && !c.Watch { // a node may have had no job yet
+	var view showView
+	if errors.Is(locateErr, lifecycle.NotFound) { // a node may have had no job yet
 		host = c.Job
 	}
 	if host != "" {
@@ -45,12 +52,13 @@ func (c *showCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 			view.Node = &node
 		}
 	}
-	if err != nil && view.Node == nil {
-		return err
+	if locateErr != nil && view.Node == nil {
+		return locateErr
 	}
 
 	var status job.Status
 	if id != "" {
+		var err error
 		if status, err = jobs.Get(ctx, id, job.WithSteps); err != nil {
 			return err
 		}
@@ -79,6 +87,7 @@ func (a *app) adviseOnView(ctx context.Context, status job.Status, node *ncn.Nod
 	if status.Owner != "" && status.Paused == "" {
 		help.Next = slices.Insert(help.Next, 0, a.suggest("show", status.ID, "--watch"))
 	}
+
 	if node != nil && !isInChargeOfHost(status, node.Node) {
 		repairs := a.renderAdvice(job.Status{Advice: a.site.NCN.AdviseRepairs(ctx, *node)})
 		help.Hints = append(help.Hints, repairs.Hints...)
@@ -88,6 +97,7 @@ func (a *app) adviseOnView(ctx context.Context, status job.Status, node *ncn.Nod
 	if node != nil {
 		help = withoutProblemsOf(*node, help)
 	}
+
 	help = help.WithNext(advice.Command{})
 	help.Next = append([]advice.Command{}, help.Next...) // encode as [] rather than null
 	return help
@@ -182,12 +192,14 @@ func printSteps(out *console, s job.Status, h job.HostStatus) {
 	if len(h.Steps) == 0 {
 		return
 	}
+
 	rows := [][]string{{"#", "STEP", "STATE", "MESSAGE"}}
 	for i, step := range h.Steps {
-		label, message := step.Label(), firstLine(cmp.Or(step.Message, step.Summary))
+		label := step.Label()
 		if step.Running {
 			label = labelHostState(s, job.HostRunning)
 		}
+		message := firstLine(cmp.Or(step.Message, step.Summary))
 		if step.ID == h.FailedStep { // the cause follows the table
 			message = step.Summary
 		}

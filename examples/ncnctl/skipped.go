@@ -14,7 +14,8 @@ import (
 // listSkippedNodes returns the nodes that the job will certainly leave alone. Any other idle node
 // is checked again when its turn comes, so it needs confirmation.
 func listSkippedNodes(p job.Preview) (skipped []string) {
-	details, inJob := ncn.PreviewDetailsOf(p), jobHostNames(p.Job)
+	details := ncn.PreviewDetailsOf(p)
+	inJob := jobHostNames(p.Job)
 	for _, n := range details.Nodes {
 		// A rollback keeps its idle nodes in the job, but does not check them again.
 		isDecided := details.Idle || !slices.Contains(inJob, n.Node) || details.Op == ncn.OpRollback
@@ -22,6 +23,7 @@ func listSkippedNodes(p job.Preview) (skipped []string) {
 			skipped = append(skipped, n.Node)
 		}
 	}
+
 	if len(skipped) == len(details.Nodes) && !needsNoJob(p) {
 		return nil
 	}

@@ -110,6 +110,7 @@ func (a *app) runOwnJob(
 		defer cancel()
 		return jobs.Stop(ctx, id, "ncnctl "+a.name+" was interrupted")
 	})
+
 	a.pauseOwnJob.Store(&pause)
 	var end jobEnding
 	if !a.isSignaled.Load() {
@@ -120,14 +121,17 @@ func (a *app) runOwnJob(
 		return end()
 	}
 
-	if err := a.reportJobResult(ctx, jobs, id, a.confirmStop(ctx, jobs, id, pause())); err != nil {
+	stopErr := a.confirmStop(ctx, jobs, id, pause())
+	if err := a.reportJobResult(ctx, jobs, id, stopErr); err != nil {
 		return err
 	}
 	// Fail even though the job is done, so that a calling script does not continue with its next
 	// node.
 	return &commandError{
-		err: lifecycle.Canceled.Errorf("interrupted"), result: "Job " + id + " completed anyway.", code: exitFailed,
-		help: advice.Next(a.formatNcnctlCommand("show", id)),
+		err:    lifecycle.Canceled.Errorf("interrupted"),
+		result: "Job " + id + " completed anyway.",
+		code:   exitFailed,
+		help:   advice.Next(a.formatNcnctlCommand("show", id)),
 	}
 }
 
@@ -218,6 +222,7 @@ func (a *app) confirmStop(ctx context.Context, jobs *job.Service, id string, pau
 	if pauseErr != nil { // if the job has ended, the report ignores this error
 		return &unconfirmedStopError{fmt.Errorf("the pause could not be recorded: %w", pauseErr)}
 	}
+
 	if isClosed(a.terminate) { // another process may take an hour to finish its nodes
 		var cancel func()
 		ctx, cancel = context.WithTimeout(ctx, requestTimeout)

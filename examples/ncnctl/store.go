@@ -29,14 +29,13 @@ func (*initStoreCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 	if err != nil {
 		return err
 	}
+
 	err = a.printInOutputFormat(map[string]string{"backupStoreID": id}, func() {
 		a.stdout.printf("%s", formatStorePin(id))
 	})
 	if s.NCN.BackupStoreID == "" {
 		a.stderr.printParagraph(
-			"The backup store has the ID %s. Add the printed line to the site file of each controller.",
-			id,
-		)
+			"The backup store has the ID %s. Add the printed line to the site file of each controller.", id)
 	}
 	printAdvice(a.stderr, advice.Next(a.formatNcnctlCommand("doctor")))
 	return err
@@ -56,7 +55,7 @@ func (a *app) suggestInitStore() advice.Command {
 	}
 }
 
-// checkBackupStore is the doctor's check. It writes only to the site's own store.
+// checkBackupStore is the doctor's check of the store. It verifies the store's ID before it writes.
 func checkBackupStore(ctx context.Context, s *ncn.Site, writes bool) error {
 	id, err := s.CheckBackupStore(ctx)
 	if err != nil {

@@ -110,7 +110,7 @@ func (a *app) finishInterruptedBackups(ctx context.Context, jobs *job.Service, r
 }
 
 // reportDetachedJob prints the ID of a job that is left to a server, and warns if none takes it.
-// Servers do not announce themselves, so it has to wait for their next look at the journal.
+// Servers do not announce themselves, so it has to wait until they next poll the journal.
 func (a *app) reportDetachedJob(ctx context.Context, jobs *job.Service, id string) error {
 	if err := a.printInOutputFormat(map[string]string{"id": id}, func() { fmt.Fprintln(a.stdout, id) }); err != nil {
 		return err
@@ -154,9 +154,12 @@ func (a *app) reportJobResult(ctx context.Context, jobs *job.Service, id string,
 	defer cancel()
 	status, err := jobs.Get(ctx, id, job.WithSteps)
 	if err != nil {
-		err = errors.Join(runErr, err)
-		return &commandError{err: err, result: "The state of job " + id + " is unknown.", code: exitFailed,
-			help: advice.Next(a.formatNcnctlCommand("show", id))}
+		return &commandError{
+			err:    errors.Join(runErr, err),
+			result: "The state of job " + id + " is unknown.",
+			code:   exitFailed,
+			help:   advice.Next(a.formatNcnctlCommand("show", id)),
+		}
 	}
 
 	failure := a.jobErrorWithAdvice(status, runErr)
@@ -170,6 +173,7 @@ func (a *app) reportJobResult(ctx context.Context, jobs *job.Service, id string,
 	if printErr != nil && runErr == nil {
 		return printErr
 	}
+
 	if a.isSignaled.Load() {
 		a.printStatesOfRunningHosts(status)
 	}
@@ -182,9 +186,12 @@ func (a *app) reportJobResult(ctx context.Context, jobs *job.Service, id string,
 
 // printDrainedNodes prints the result of a drain job, and nothing for other jobs.
 func (a *app) printDrainedNodes(s job.Status) {
+	if ncn.Op(s.Operation) != ncn.OpDrain || a.Quiet {
+		return
+	}
+
 	s.Hosts = slices.DeleteFunc(slices.Clone(s.Hosts), func(h job.HostStatus) bool { return h.State != job.HostDone })
 	switch nodes := jobNodeNames(s); {
-	case ncn.Op(s.Operation) != ncn.OpDrain || a.Quiet:
 	case len(nodes) == 1:
 		a.stderr.printf("%s is drained.", nodes[0])
 	case len(nodes) > 1:

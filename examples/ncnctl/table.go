@@ -60,14 +60,17 @@ func alignColumns(rows [][]string, width int) []string {
 	if len(rows) == 0 {
 		return nil
 	}
+
 	t := table.NewWriter()
 	t.SetStyle(table.Style{Box: table.BoxStyle{PaddingRight: columnGap}})
 	t.SuppressTrailingSpaces()
+
 	last := len(rows[0]) - 1
 	room := 0
 	if width > 0 {
 		room = max(minWrapWidth, width-widthOfColumns(rows, last))
 	}
+
 	for _, row := range rows {
 		var cells table.Row
 		for i, cell := range row {

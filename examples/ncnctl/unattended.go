@@ -37,15 +37,17 @@ func (*unattendedCmd) Help() string {
 	)
 }
 
-// Run makes one call of a timer.
+// Run runs the timer once, and reports the result.
 func (c *unattendedCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 	if c.DryRun {
 		return c.preview(ctx, a)
 	}
-	result, err := c.call(ctx, a)
+
+	result, err := c.runTimer(ctx, a)
 	if !a.isSignaled.Load() {
 		s.ReportTimer(ctx, site.TimerCall{Name: c.Name, Operation: c.Op, Result: result, Err: err})
 	}
+
 	failure := a.timerErrorWithAdvice(ctx, result, err)
 	printErr := a.printInOutputFormat(result, func() { a.printTimerResult(c.Op, result, failure) })
 	if failure != nil {
@@ -68,10 +70,11 @@ func (c *unattendedCmd) newTimer(ctx context.Context, s *site.Site) (_ ncn.Timer
 	if err := c.restartFlags.addToSpec(&spec); err != nil {
 		return ncn.Timer{}, err
 	}
-	if len(spec.Waive) < len(c.Waive) {
+	if hasNodeWaivers := len(spec.Waive) < len(c.Waive); hasNodeWaivers {
 		return ncn.Timer{}, lifecycle.Invalid.Errorf(
 			"a timer does not accept waivers for single nodes; specify --waive CHECK=REASON")
 	}
+
 	spec.Hosts, err = c.resolveHosts(ctx, s)
 	if err != nil {
 		return ncn.Timer{}, err
@@ -87,6 +90,7 @@ func (c *unattendedCmd) preview(ctx context.Context, a *app) error {
 	if err != nil {
 		return err
 	}
+
 	p, err := timer.Preview(ctx)
 	switch {
 	case err != nil:
@@ -94,10 +98,11 @@ func (c *unattendedCmd) preview(ctx context.Context, a *app) error {
 	case len(p.Job.Hosts) == 0:
 		return a.printInOutputFormat(p, func() { a.stdout.printf("%s", describeNoWork(c.Op)) })
 	}
-	return a.printDryRun(a.newNodeReview(p, true))
+	const isDryRun = true
+	return a.printDryRun(a.newNodeReview(p, isDryRun))
 }
 
-func (c *unattendedCmd) call(ctx context.Context, a *app) (ncn.TimerResult, error) {
+func (c *unattendedCmd) runTimer(ctx context.Context, a *app) (ncn.TimerResult, error) {
 	jobs, err := a.openJobService()
 	if err != nil {
 		return ncn.TimerResult{}, err
@@ -129,6 +134,7 @@ func (a *app) printTimerResult(operation string, r ncn.TimerResult, err error) {
 		}
 		a.printJobResult(s, reported)
 	}
+
 	if err == nil && len(r.Jobs) == 0 {
 		if r.WindowClosed {
 			a.printNotice("Nothing was done, because the window is closed.")
@@ -144,6 +150,7 @@ func (a *app) printTimerResult(operation string, r ncn.TimerResult, err error) {
 func (a *app) timerErrorWithAdvice(ctx context.Context, r ncn.TimerResult, err error) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), requestTimeout) // also after a signal
 	defer cancel()
+
 	if blocked, ok := errors.AsType[*ncn.TimerBlockedError](err); ok {
 		help := a.renderAdvice(job.Status{Advice: blocked.Advice})
 		return &commandError{
@@ -160,13 +167,14 @@ func (a *app) timerErrorWithAdvice(ctx context.Context, r ncn.TimerResult, err e
 
 	last := r.Jobs[len(r.Jobs)-1]
 	if lifecycle.StateOf(err) == lifecycle.StateDeferred {
-		f := &commandError{
+		deferral := &commandError{
 			err: err, result: "The next scheduled run will try again.",
 			code: exitDeferred, help: advice.Next(a.formatNcnctlCommand("show", last.ID)),
 		}
-		f.selectReportedHost(last)
-		return f
+		deferral.selectReportedHost(last)
+		return deferral
 	}
+
 	if detailed, getErr := a.site.Jobs().Get(ctx, last.ID, job.WithSteps); getErr == nil {
 		last = detailed
 	}

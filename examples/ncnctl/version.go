@@ -24,6 +24,7 @@ func (*versionCmd) Run(a *app) error {
 		Version: buildinfo.Version(), Lifecycle: buildinfo.Version(), // both are in one repository
 		Go: runtime.Version(), Platform: runtime.GOOS + "/" + runtime.GOARCH,
 	}
+
 	if info, ok := debug.ReadBuildInfo(); ok {
 		for _, dep := range info.Deps {
 			if dep.Path == "github.com/ncnkit/lifecycle" && dep.Version != "(devel)" && dep.Replace == nil {
@@ -36,6 +37,7 @@ func (*versionCmd) Run(a *app) error {
 			}
 		}
 	}
+
 	return a.printInOutputFormat(v, func() {
 		a.stdout.printf("ncnctl %s, lifecycle %s, %s %s %s", v.Version, v.Lifecycle, v.Go,
 			v.Platform, v.Revision)

@@ -19,6 +19,7 @@ func (a *app) watchJob(ctx context.Context, jobs *job.Service, id string) jobEnd
 	defer ticker.Stop()
 	display := a.startDisplay()
 	defer display.close()
+
 	fail := func(err error) jobEnding {
 		return func() error { return errorWithAdvice(err, a.formatNcnctlCommand("show", id, "--watch")) }
 	}
@@ -36,6 +37,7 @@ func (a *app) watchJob(ctx context.Context, jobs *job.Service, id string) jobEnd
 		case err != nil:
 			return fail(err)
 		}
+
 		display.heading = a.formatHeading(status)
 		display.readJob = func(string) job.Status { return job.Status{Kind: status.Kind, Spec: status.Spec} }
 		for _, e := range listEventsBetween(shown, status) {
@@ -53,6 +55,7 @@ func (a *app) watchJob(ctx context.Context, jobs *job.Service, id string) jobEnd
 		if status.NeedsHandover && countHostsInState(status, job.HostRunning) == 0 {
 			return report(lifecycle.Precondition.Errorf("%s", status.WaitReason))
 		}
+
 		select {
 		case <-a.stop:
 			if a.pauseOwnJob.Load() != nil {
@@ -68,24 +71,26 @@ func (a *app) watchJob(ctx context.Context, jobs *job.Service, id string) jobEnd
 
 // listEventsBetween returns the events that lead from one status of a job to a later one. before is
 // zero at first.
-func listEventsBetween(before, now job.Status) (events []lifecycle.Event) {
+func listEventsBetween(before, after job.Status) (events []lifecycle.Event) {
 	if before.ID == "" {
-		events = append(events, lifecycle.Event{Type: lifecycle.EventJob, Time: now.Began})
+		events = append(events, lifecycle.Event{Type: lifecycle.EventJob, Time: after.Began})
 	}
+
 	earlier := map[string]job.HostStatus{}
 	for _, h := range before.Hosts {
 		earlier[h.Name] = h
 	}
-	for _, h := range now.Hosts {
-		for _, e := range listHostEvents(earlier[h.Name], h, len(now.Hosts) == 1) {
+	for _, h := range after.Hosts {
+		for _, e := range listHostEvents(earlier[h.Name], h, len(after.Hosts) == 1) {
 			e.Node, e.Run = h.Name, cmp.Or(h.Run, h.Name)
 			events = append(events, e)
 		}
 	}
-	events = append(events, lifecycle.Event{Type: lifecycle.EventWait, Time: time.Now(), Detail: describeJobWait(now)})
+	wait := lifecycle.Event{Type: lifecycle.EventWait, Time: time.Now(), Detail: describeJobWait(after)}
+	events = append(events, wait)
 
 	for i := range events {
-		events[i].Job, events[i].Total = now.ID, len(now.Hosts)
+		events[i].Job, events[i].Total = after.ID, len(after.Hosts)
 	}
 	return events
 }
@@ -102,11 +107,11 @@ func describeJobWait(s job.Status) string {
 	return strings.Join(reasons, "; ")
 }
 
-func listHostEvents(before, now job.HostStatus, isOnlyHost bool) (events []lifecycle.Event) {
-	isRunning, wasRunning := now.State == job.HostRunning, before.State == job.HostRunning
-	isPending := now.State == job.HostWaiting || now.State == job.HostHeld
-	isSameAttempt := before.Attempts == now.Attempts
-	hasEndedBefore := !isRunning && isSameAttempt && before.State == now.State
+func listHostEvents(before, after job.HostStatus, isOnlyHost bool) (events []lifecycle.Event) {
+	isRunning, wasRunning := after.State == job.HostRunning, before.State == job.HostRunning
+	isPending := after.State == job.HostWaiting || after.State == job.HostHeld
+	isSameAttempt := before.Attempts == after.Attempts
+	hasEndedBefore := !isRunning && isSameAttempt && before.State == after.State
 	switch {
 	case isPending && wasRunning:
 		return []lifecycle.Event{
@@ -115,37 +120,42 @@ func listHostEvents(before, now job.HostStatus, isOnlyHost bool) (events []lifec
 	case isPending, hasEndedBefore:
 		return nil
 	case !wasRunning || !isSameAttempt:
-		events = append(events, lifecycle.Event{Type: lifecycle.EventHost, Time: now.Started})
+		events = append(events, lifecycle.Event{Type: lifecycle.EventHost, Time: after.Started})
 		before = job.HostStatus{}
 	}
 
-	isHistory := before.Name == "" && now.State == job.HostDone && !isOnlyHost
-	if !isHistory {
-		events = append(events, listStepEvents(listBegunSteps(before), listBegunSteps(now))...)
+	// With several nodes, omit the steps of an attempt that was never seen running.
+	finishedUnobserved := before.Name == "" && after.State == job.HostDone
+	if isOnlyHost || !finishedUnobserved {
+		events = append(events, listStepEvents(listBegunSteps(before), listBegunSteps(after))...)
 	}
 	if isRunning {
 		wait := lifecycle.Event{Type: lifecycle.EventWait, Time: time.Now()}
-		if now.Blocker != "" {
-			wait.Detail = "waiting for " + firstLine(now.Blocker)
+		if after.Blocker != "" {
+			wait.Detail = "waiting for " + firstLine(after.Blocker)
 		}
 		return append(events, wait)
 	}
-
-	end := lifecycle.Event{
-		Type: lifecycle.EventHostEnd, Time: cmp.Or(now.Ended, time.Now()), Detail: now.Message,
-		Outcome: lifecycle.Outcome(now.State), Duration: lifecycle.Duration(durationOfHost(now)),
-	}
-	if now.Idle {
-		end.Outcome = lifecycle.OutcomeUnchanged
-	}
-	if now.State.IsFailure() {
-		end.Outcome, end.State = lifecycle.OutcomeFailed, lifecycle.State(now.State)
-	}
-	return append(events, end)
+	return append(events, newHostEndEvent(after))
 }
 
-func listStepEvents(before, now []stepProgress) (events []lifecycle.Event) {
-	for _, step := range now {
+func newHostEndEvent(h job.HostStatus) lifecycle.Event {
+	end := lifecycle.Event{
+		Type: lifecycle.EventHostEnd, Time: cmp.Or(h.Ended, time.Now()), Detail: h.Message,
+		Outcome: lifecycle.Outcome(h.State), Duration: lifecycle.Duration(durationOfHost(h)),
+	}
+	if h.Idle {
+		end.Outcome = lifecycle.OutcomeUnchanged
+	}
+	if h.State.IsFailure() {
+		end.Outcome = lifecycle.OutcomeFailed
+		end.State = lifecycle.State(h.State)
+	}
+	return end
+}
+
+func listStepEvents(before, after []stepProgress) (events []lifecycle.Event) {
+	for _, step := range after {
 		i := slices.IndexFunc(before, func(old stepProgress) bool { return old.id == step.id })
 		if i < 0 {
 			events = append(events, lifecycle.Event{

@@ -20,7 +20,7 @@ func transportAssertions() map[string]string {
 		"bootsrv/download.go Storer":                                      "no rpm is converted, and the reply says so",
 		"bootsrv/lint.go Linter":                                          "valid configs get no warnings",
 		"examples/ncnctl/app.go *journal.Dir":                             "a moved journal refuses only writes",
-		"examples/ncnctl/doctor.go *etcdjournal.Journal":                  "doctor does not show the quota",
+		"examples/ncnctl/doctor_checks.go *etcdjournal.Journal":           "doctor does not show the quota",
 		"examples/server/api/progress.go *journal.Dir":                    "a hint does not offer to move the journal",
 		"examples/site/credentials.go lifecycle.Invalidator":              rotation,
 		"examples/site/journal.go io.Closer":                              "connections end with the process",
