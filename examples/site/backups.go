@@ -27,14 +27,14 @@ type S3 struct {
 }
 
 // Archive configures what a backup contains in addition to the files for the node's role. Paths are
-// paths on the node.
+// paths on the node. [ncn.Site], [backup.RequirePaths] and [backup.AllowLinksTo] have the details.
 type Archive struct {
-	Paths    map[lifecycle.Role][]string `json:"paths,omitempty"`    // see ncn.Site.BackupPaths
-	Services map[string]string           `json:"services,omitempty"` // see ncn.Site.BackupServices
-	Require  []string                    `json:"require,omitempty"`  // see [backup.RequirePaths]
-	LinksTo  []string                    `json:"linksTo,omitempty"`  // see [backup.AllowLinksTo]
+	Paths    map[lifecycle.Role][]string `json:"paths,omitempty"`    // additional paths to save, by role
+	Services map[string]string           `json:"services,omitempty"` // data directories by systemd unit
+	Require  []string                    `json:"require,omitempty"`  // paths that a backup must contain
+	LinksTo  []string                    `json:"linksTo,omitempty"`  // allowed targets of symbolic links
 
-	AllowUnencryptedKeys bool `json:"allowUnencryptedKeys,omitempty"` // see ncn.Site.AllowUnencryptedKeys
+	AllowUnencryptedKeys bool `json:"allowUnencryptedKeys,omitempty"`
 }
 
 // Retain selects which of a node's backups are kept after a separate backup. A backup is kept if
@@ -50,84 +50,87 @@ type Encrypt struct {
 	Recipients []string `json:"recipients"` // public keys, as age-keygen prints them
 }
 
-func (f *File) validateBackupSettings(wrong *fieldErrors) {
+func (f *File) validateBackupSettings(errs *fieldErrors) {
 	needsStore := f.Gateway != "" || f.Installer != nil || f.Retain != nil || f.Encrypt != nil
 	switch hasStore := f.Backups != "" || f.S3 != nil; {
 	case f.Backups != "" && f.S3 != nil:
-		wrong.add("s3 conflicts with backups: set either backups or s3")
+		errs.add("s3 conflicts with backups: set either backups or s3")
 	case !hasStore && needsStore:
-		wrong.add("backups is missing: set either backups: DIRECTORY or s3: {bucket: NAME}")
+		errs.add("backups is missing: set either backups: DIRECTORY or s3: {bucket: NAME}")
 	case !hasStore && f.BackupStoreID != "":
-		wrong.add("backupStoreID is used only with backups or s3: remove it")
+		errs.add("backupStoreID is used only with backups or s3: remove it")
 	case f.S3 != nil && f.S3.Bucket == "":
-		wrong.add("s3.bucket is missing: name the bucket, as in bucket: config-data")
+		errs.add("s3.bucket is missing: name the bucket, as in bucket: config-data")
 	case f.S3 != nil && f.S3.RoleARN != "" && f.Gateway == "":
-		wrong.add("s3.roleARN needs the API gateway's tokens: set gateway, or remove s3.roleARN")
+		errs.add("s3.roleARN needs the API gateway's tokens: set gateway, or remove s3.roleARN")
 	case f.S3 != nil && f.S3.RoleARN == "" && f.S3.STS != "":
-		wrong.add("s3.sts is used only with s3.roleARN: remove it")
+		errs.add("s3.sts is used only with s3.roleARN: remove it")
 	}
 
 	for role, paths := range f.Archive.Paths {
 		key := joinPath("archive.paths", string(role))
-		validateRoleName(wrong, key, role)
-		validateLiteralPaths(wrong, key, paths)
+		validateRoleName(errs, key, role)
+		validateLiteralPaths(errs, key, paths)
 	}
 	if err := (&ncn.Site{BackupServices: f.Archive.Services}).Check(); err != nil {
-		wrong.add("archive.services: %v", err)
+		errs.add("archive.services: %v", err)
 	}
-	validateLiteralPaths(wrong, "archive.require", f.Archive.Require)
-	validateLiteralPaths(wrong, "archive.linksTo", f.Archive.LinksTo)
+	validateLiteralPaths(errs, "archive.require", f.Archive.Require)
+	validateLiteralPaths(errs, "archive.linksTo", f.Archive.LinksTo)
 
 	if r := f.Retain; r != nil {
 		if r.Last < 0 || r.Within < 0 || *r == (Retain{}) {
-			wrong.add("retain needs a positive last or within, such as {last: 5, within: 720h}")
+			errs.add("retain needs a positive last or within, such as {last: 5, within: 720h}")
 		}
 	}
 	if e := f.Encrypt; e != nil {
-		e.validate(wrong)
+		e.validate(errs)
 	}
 }
 
-func (e *Encrypt) validate(wrong *fieldErrors) {
+func (e *Encrypt) validate(errs *fieldErrors) {
 	if len(e.Recipients) == 0 {
-		wrong.add("encrypt.recipients is missing: list public keys from age-keygen, such as [age1...]")
+		errs.add("encrypt.recipients is missing: list public keys from age-keygen, such as [age1...]")
 		return
 	}
 	for i, key := range e.Recipients {
 		if agecrypt.CheckRecipients([]string{key}) != nil {
-			wrong.add("encrypt.recipients[%d] is not a public key: use one from age-keygen, such as age1...", i)
+			errs.add("encrypt.recipients[%d] is not a public key: use one from age-keygen, such as age1...", i)
 			return
 		}
 	}
 	if err := agecrypt.CheckRecipients(e.Recipients); err != nil {
-		wrong.add("encrypt.recipients: %v", err)
+		errs.add("encrypt.recipients: %v", err)
 	}
 }
 
-func validateLiteralPaths(wrong *fieldErrors, key string, paths []string) {
+func validateLiteralPaths(errs *fieldErrors, key string, paths []string) {
 	for i, p := range paths {
 		if strings.ContainsAny(p, "*?[") {
-			wrong.add("%s[%d] is a glob pattern: name a file or directory, such as /etc/site", key, i)
+			errs.add("%s[%d] is a glob pattern: name a file or directory, such as /etc/site", key, i)
 		}
 	}
 }
 
-func validateRoleName(wrong *fieldErrors, key string, role lifecycle.Role) {
+func validateRoleName(errs *fieldErrors, key string, role lifecycle.Role) {
 	roles := []lifecycle.Role{lifecycle.Master, lifecycle.Worker, lifecycle.Storage, lifecycle.Standalone}
 	if !slices.Contains(roles, role) {
-		wrong.add("%s is not a role: use master, worker, storage or standalone", key)
+		errs.add("%s is not a role: use master, worker, storage or standalone", key)
 	}
 }
 
 // configureBackupStore creates the backup store, if the file names one.
 func (s *Site) configureBackupStore(secrets lifecycle.Credentials) {
-	f, a := s.File, s.File.Archive
+	f := s.File
 	s.NCN.BackupStoreID = f.BackupStoreID
-	s.NCN.BackupPaths = a.Paths
-	s.NCN.BackupServices = a.Services
+	s.NCN.BackupPaths = f.Archive.Paths
+	s.NCN.BackupServices = f.Archive.Services
 	s.NCN.DisposablePaths = f.Disposable
-	s.NCN.AllowUnencryptedKeys = a.AllowUnencryptedKeys
-	s.NCN.BackupOptions = []backup.Option{backup.RequirePaths(a.Require...), backup.AllowLinksTo(a.LinksTo...)}
+	s.NCN.AllowUnencryptedKeys = f.Archive.AllowUnencryptedKeys
+	s.NCN.BackupOptions = []backup.Option{
+		backup.RequirePaths(f.Archive.Require...),
+		backup.AllowLinksTo(f.Archive.LinksTo...),
+	}
 
 	if f.Backups != "" {
 		s.NCN.Backups = dirstore.New(dirstore.Config{Dir: f.Backups})
@@ -138,13 +141,13 @@ func (s *Site) configureBackupStore(secrets lifecycle.Credentials) {
 			PlainHTTP: b.PlainHTTP, Owner: b.Owner, HTTP: s.HTTP, Credentials: secrets,
 		}
 		if b.RoleARN != "" {
-			cfg.Credentials, cfg.WebIdentity = nil, &s3store.WebIdentity{
-				Tokens: s.tokens, RoleARN: b.RoleARN, Endpoint: b.STS,
-			}
+			cfg.Credentials = nil
+			cfg.WebIdentity = &s3store.WebIdentity{Tokens: s.tokens, RoleARN: b.RoleARN, Endpoint: b.STS}
 		}
 		s.S3 = s3store.New(cfg)
 		s.NCN.Backups = s.S3
 	}
+
 	if e := f.Encrypt; e != nil {
 		s.NCN.Backups = agecrypt.New(s.NCN.Backups, agecrypt.Config{Recipients: e.Recipients, Identities: secrets})
 	}

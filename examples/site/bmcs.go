@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/x509"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
@@ -17,10 +18,10 @@ import (
 // Systems are keyed by BMC xname; without a gateway, by BMC address or compute node name.
 type BMCs struct {
 	Protocols []Protocol         `json:"protocols,omitempty"` // in the order in which they are tried. Default: ipmi
-	Timeout   lifecycle.Duration `json:"timeout,omitzero"`    // of one operation. Default: 10s for IPMI, 20s for Redfish
+	Timeout   lifecycle.Duration `json:"timeout,omitzero"`    // per operation. Default: 10s for IPMI, 20s for Redfish
 	Locks     *Locks             `json:"locks,omitempty"`     // query HSM before each command. Default: locks are ignored
 
-	Firmware     Firmware `json:"firmware,omitempty"`     // of boot overrides. Default: uefi
+	Firmware     Firmware `json:"firmware,omitempty"`     // for boot overrides. Default: uefi
 	NetworkFirst bool     `json:"networkFirst,omitempty"` // see ncn.Site.NetworkFirst
 
 	CipherSuites []int          `json:"cipherSuites,omitempty"` // IPMI. Default: 17, 3
@@ -64,20 +65,19 @@ type Unlisted struct {
 	BMCs   []string `json:"bmcs"` // xnames
 }
 
-func (b BMCs) validate(wrong *fieldErrors) {
+func (b BMCs) validate(errs *fieldErrors) {
 	if b.Firmware != "" && b.Firmware != UEFI && b.Firmware != Legacy {
-		wrong.add("bmcs.firmware must be %s or %s", UEFI, Legacy)
+		errs.add("bmcs.firmware must be %s or %s", UEFI, Legacy)
 	}
-	hasRedfish := false
 	for i, p := range b.Protocols {
 		if p != IPMI && p != Redfish {
-			wrong.add("bmcs.protocols[%d] must be %s or %s", i, IPMI, Redfish)
+			errs.add("bmcs.protocols[%d] must be %s or %s", i, IPMI, Redfish)
 		}
-		hasRedfish = hasRedfish || p == Redfish
 	}
+
 	hasRedfishSettings := b.CA != "" || len(b.Pins)+len(b.Systems) > 0 || b.Auth != ""
-	if hasRedfishSettings && !hasRedfish {
-		wrong.add("bmcs has settings for Redfish (ca, pins, systems or auth): add %s to bmcs.protocols", Redfish)
+	if hasRedfishSettings && !slices.Contains(b.Protocols, Redfish) {
+		errs.add("bmcs has settings for Redfish (ca, pins, systems or auth): add %s to bmcs.protocols", Redfish)
 	}
 }
 
@@ -93,6 +93,7 @@ func (b BMCs) newPowerController(secrets lifecycle.Credentials, roots *x509.Cert
 			Timeout: time.Duration(b.Timeout),
 		}),
 	}
+
 	var all []power.Controller
 	for _, p := range b.Protocols {
 		all = append(all, byProtocol[p])
@@ -113,6 +114,7 @@ func (s *Site) withHSMLockGuard(ctl power.Controller, locks power.Locks) power.C
 	if l == nil {
 		return ctl
 	}
+
 	opts := []power.GuardOption{power.OnOverride(func(ctx context.Context, o power.Override) error {
 		isInJournal := s.recordOverride(ctx, o)
 		if s.OnOverride != nil {

@@ -46,12 +46,14 @@ func (b Boot) BuildServerConfig(ctx context.Context, log *slog.Logger) (bootsrv.
 			"git+https": gitsource.New(gitsource.Config{Egress: egress}),
 		},
 	}
+
 	if b.Password != "" {
 		hash, err := os.ReadFile(b.Password)
 		if err != nil {
 			return cfg, nil, lifecycle.Invalid.Errorf("the file with the password's hash: %w", err)
 		}
-		cfg.Password = passhash.New(passhash.Config{Hash: lifecycle.NewSecret(strings.TrimSpace(string(hash)))}).Check
+		checker := passhash.New(passhash.Config{Hash: lifecycle.NewSecret(strings.TrimSpace(string(hash)))})
+		cfg.Password = checker.Check
 		// Detect a malformed hash now rather than when the first password is tried.
 		if _, err := cfg.Password(ctx, lifecycle.Secret{}); err != nil {
 			return cfg, nil, err
@@ -65,16 +67,16 @@ func (b Boot) BuildServerConfig(ctx context.Context, log *slog.Logger) (bootsrv.
 // for those nodes, such as _ignition. A subrole's attributes override the role's.
 type HSMNodes map[string]map[string]string
 
-func (f *File) validateHSMNodeSettings(wrong *fieldErrors) {
+func (f *File) validateHSMNodeSettings(errs *fieldErrors) {
 	if f.HSMNodes == nil {
 		return
 	}
 	if len(f.HSMNodes) == 0 || f.Gateway == "" {
-		wrong.add("hsmNodes needs a gateway and at least one role, such as Compute: {_ignition: compute.butane}")
+		errs.add("hsmNodes needs a gateway and at least one role, such as Compute: {_ignition: compute.butane}")
 	}
 	for _, role := range slices.Sorted(maps.Keys(f.HSMNodes)) {
 		if parts := strings.Split(role, "/"); len(parts) > 2 || slices.Contains(parts, "") {
-			wrong.add("hsmNodes.%s is not an HSM role: use one such as Compute or Application/UAN", role)
+			errs.add("hsmNodes.%s is not an HSM role: use one such as Compute or Application/UAN", role)
 		}
 	}
 }

@@ -45,34 +45,34 @@ func (f *File) isComputeOnly() bool {
 	return f.Gateway == "" && f.Inventory == "" && f.Compute.bootsWithoutBOS()
 }
 
-func (f *File) validateComputeSettings(wrong *fieldErrors) {
+func (f *File) validateComputeSettings(errs *fieldErrors) {
 	c := f.Compute
 	if !c.bootsWithoutBOS() && f.Gateway == "" && f.Slurm+c.Image+c.Health != "" {
-		wrong.add(
+		errs.add(
 			"compute.reboot is missing: give a script such as scontrol reboot $NODE, or set compute.power or gateway")
 	}
 	canSetImages := f.Gateway != "" && c.bootsWithoutBOS()
 	if len(c.Images) > 0 && !canSetImages {
-		wrong.add("compute.images needs a gateway with BSS, and compute.power or compute.reboot")
+		errs.add("compute.images needs a gateway with BSS, and compute.power or compute.reboot")
 	}
 	if c.Power && !f.hasBMCs() {
-		wrong.add("compute.power needs the address of each BMC: set nodes.<name>.bmc")
+		errs.add("compute.power needs the address of each BMC: set nodes.<name>.bmc")
 	}
 
 	switch {
 	case c.BootDevice == "":
 	case !slices.Contains([]power.Device{power.PXE, power.Disk, power.DeviceNone}, c.BootDevice):
-		wrong.add("compute.bootDevice must be pxe, disk or none")
+		errs.add("compute.bootDevice must be pxe, disk or none")
 	case !c.Power:
-		wrong.add("compute.bootDevice needs the BMCs: set compute.power")
+		errs.add("compute.bootDevice needs the BMCs: set compute.power")
 	case c.BootDevice == power.Disk && len(c.Images) > 0:
-		wrong.add("compute.images needs a network boot: remove compute.bootDevice")
+		errs.add("compute.images needs a network boot: remove compute.bootDevice")
 	}
 
 	if c.HealthGrace != 0 && c.Image+c.Health == "" {
-		wrong.add("compute.healthGrace needs a check: set compute.health")
+		errs.add("compute.healthGrace needs a check: set compute.health")
 	}
-	wrong.addNegative("compute", map[string]lifecycle.Duration{
+	errs.addNegative("compute", map[string]lifecycle.Duration{
 		"drainTimeout": c.DrainTimeout, "bootTimeout": c.BootTimeout, "readyTimeout": c.ReadyTimeout,
 		"healthGrace": c.HealthGrace, "settle": c.Settle,
 	})
@@ -92,21 +92,26 @@ func (s *Site) configureComputeUpgrades() {
 	}
 	s.Compute = crus.Session{
 		Journal:      s.Journal,
-		PollInterval: time.Duration(f.Poll), SettleTime: time.Duration(c.Settle),
-		DrainTimeout: time.Duration(c.DrainTimeout), BootTimeout: time.Duration(c.BootTimeout),
-		ReadyTimeout: time.Duration(c.ReadyTimeout), HealthGrace: time.Duration(c.HealthGrace),
+		PollInterval: time.Duration(f.Poll),
+		SettleTime:   time.Duration(c.Settle),
+		DrainTimeout: time.Duration(c.DrainTimeout),
+		BootTimeout:  time.Duration(c.BootTimeout),
+		ReadyTimeout: time.Duration(c.ReadyTimeout),
+		HealthGrace:  time.Duration(c.HealthGrace),
 	}
 
 	wlm := slurm.Config{Runner: shell.Runner, Node: shell.Host}
 	if f.Gateway != "" {
 		groups := hsm.New(hsm.Config{URL: f.Gateway + "/apis/smd/hsm/v2", HTTP: s.HTTP, Tokens: s.tokens})
-		s.Compute.Groups, wlm.Names = groups, groups
+		s.Compute.Groups = groups
+		wlm.Names = groups
 		s.Compute.Boot = bos.New(bos.Config{
 			URL: f.Gateway + "/apis/bos", HTTP: s.HTTP, Tokens: s.tokens, Inventory: groups,
 			SkipValidation: c.SkipValidation,
 		})
 	}
 	s.Compute.WLM = slurm.New(wlm)
+
 	if c.bootsWithoutBOS() {
 		s.Compute.Boot = s.newDirectBoot(shell)
 	}
@@ -124,9 +129,13 @@ func (s *Site) newDirectBoot(shell direct.Shell) crus.Boot {
 	if s.File.Slurm != "" {
 		shell.Runner = s.rebootExec
 	}
-	cfg.Script, cfg.Shell = c.Reboot, shell
+	cfg.Script = c.Reboot
+	cfg.Shell = shell
+
 	if c.Power {
-		cfg.Power, cfg.BootDevice, cfg.LegacyBoot = s.NCN.Power, c.BootDevice, s.NCN.LegacyBoot
+		cfg.Power = s.NCN.Power
+		cfg.BootDevice = c.BootDevice
+		cfg.LegacyBoot = s.NCN.LegacyBoot
 		if c.BootDevice == "" && s.NCN.NetworkFirst {
 			cfg.BootDevice = power.DeviceNone
 		}

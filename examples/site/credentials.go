@@ -51,40 +51,44 @@ func isHTTPURL(text string) bool {
 
 // validateCredentialSources validates the credential sources and checks that every required
 // credential has one.
-func (f *File) validateCredentialSources(wrong *fieldErrors) {
+func (f *File) validateCredentialSources(errs *fieldErrors) {
 	for _, name := range slices.Sorted(maps.Keys(f.Secrets)) {
 		switch s := f.Secrets[name]; {
 		case s.Namespace == "" || s.Name == "":
-			wrong.add("secrets.%s needs a namespace and a name, such as {namespace: default, name: login}", name)
+			errs.add("secrets.%s needs a namespace and a name, such as {namespace: default, name: login}", name)
 		case s.Username != "" && s.UsernameKey != "":
-			wrong.add("secrets.%s: set username or usernameKey, not both", name)
+			errs.add("secrets.%s: set username or usernameKey, not both", name)
 		}
 	}
 
 	switch v := f.Vault; {
 	case v == nil:
 	case !isHTTPURL(v.URL):
-		wrong.add("vault.url must be a URL, such as http://cray-vault.vault:8200")
+		errs.add("vault.url must be a URL, such as http://cray-vault.vault:8200")
 	case vaultTokenPattern.MatchString(v.Token): // errors about the file would quote it
-		wrong.add("vault.token seems to be a token: give the path of a file that contains it, such as vault-token")
+		errs.add("vault.token seems to be a token: give the path of a file that contains it, such as vault-token")
 	case v.Role != "" && v.Token != "":
-		wrong.add("vault needs either role, for a service account, or token, a file")
+		errs.add("vault needs either role, for a service account, or token, a file")
 	case v.JWT != "" && v.Role == "":
-		wrong.add("vault.jwt is used only with vault.role: remove it")
+		errs.add("vault.jwt is used only with vault.role: remove it")
 	case v.Mount != "" && v.Role == "":
-		wrong.add("vault.mount is used only with vault.role: remove it")
+		errs.add("vault.mount is used only with vault.role: remove it")
 	}
 	if f.SCSD && f.Gateway == "" {
-		wrong.add("scsd needs the API gateway: set gateway to a URL such as https://api-gw.example")
+		errs.add("scsd needs the API gateway: set gateway to a URL such as https://api-gw.example")
 	}
-	if f.Credentials != "" {
-		return
+	if f.Credentials == "" { // a file could contain any credential
+		f.validateRequiredCredentials(errs)
 	}
+}
 
+// validateRequiredCredentials checks that a site without a credentials file has another source for
+// each credential that it needs.
+func (f *File) validateRequiredCredentials(errs *fieldErrors) {
 	hasSecureEtcd := slices.ContainsFunc(f.Etcd, func(u string) bool { return strings.HasPrefix(u, "https://") })
-	for _, c := range []struct {
-		name, user string
-		needed     bool
+	credentials := []struct {
+		name, neededBy string
+		needed         bool
 	}{
 		{"token", "gateway", f.Gateway != ""},
 		{"s3", "s3", f.S3 != nil && f.S3.RoleARN == ""},
@@ -93,17 +97,19 @@ func (f *File) validateCredentialSources(wrong *fieldErrors) {
 		{f.SSH.Credential, "ssh.credential", f.SSH.Credential != "" && !isPEM(f.SSH.Credential)},
 		{etcdv3.ClientCredential, "etcd", hasSecureEtcd},
 		{etcdv3.CACredential, "etcd", hasSecureEtcd},
-	} {
+	}
+	for _, c := range credentials {
 		if _, listed := f.Secrets[c.name]; c.needed && !listed {
-			wrong.add("credentials is missing: %s needs the credential %q in a JSON file, or in secrets",
-				c.user, c.name)
+			errs.add("credentials is missing: %s needs the credential %q in a JSON file, or in secrets",
+				c.neededBy, c.name)
 		}
 	}
+
 	hasBMCSecret := slices.ContainsFunc(slices.Collect(maps.Keys(f.Secrets)), func(name string) bool {
 		return strings.HasPrefix(name, "bmc/")
 	})
 	if f.hasBMCs() && f.Vault == nil && !f.SCSD && !hasBMCSecret {
-		wrong.add("credentials is missing: BMCs need a JSON file, secrets, vault or scsd")
+		errs.add("credentials is missing: BMCs need a JSON file, secrets, vault or scsd")
 	}
 }
 
@@ -127,17 +133,18 @@ func (f *File) newCredentialsAndTokens(
 		chain = append(chain, csm.NewCache(kube.NewSecretCredentials(api, refs), 0))
 	}
 
-	own := chainCredentialSources(chain)
-	tokens := csm.NewTokens(csm.TokensConfig{Gateway: f.Gateway, HTTP: client, Credentials: own, Name: "token"})
+	// The logins to the gateway and to Vault can use only the sources above.
+	logins := chainCredentialSources(chain)
+	tokens := csm.NewTokens(csm.TokensConfig{Gateway: f.Gateway, HTTP: client, Credentials: logins, Name: "token"})
 	if v := f.Vault; v != nil {
 		vault := csm.NewVault(csm.VaultConfig{
-			URL: v.URL, HTTP: client, Path: v.Path, Tokens: v.newTokenSource(own, client),
+			URL: v.URL, HTTP: client, Path: v.Path, Tokens: v.newTokenSource(logins, client),
 		})
 		chain = append(chain, csm.NewCache(vault, 0))
 	}
 	if f.SCSD {
-		chain = append(chain, csm.NewCache(csm.NewSCSD(csm.Config{Gateway: f.Gateway, HTTP: client, Tokens: tokens}),
-			0))
+		scsd := csm.NewSCSD(csm.Config{Gateway: f.Gateway, HTTP: client, Tokens: tokens})
+		chain = append(chain, csm.NewCache(scsd, 0))
 	}
 	return chainCredentialSources(chain), tokens
 }

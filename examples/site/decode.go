@@ -36,9 +36,9 @@ func (f *File) decodeYAML(text []byte) (keyLines, error) {
 		return nil, errors.New(`the file has no keys: write one per line, such as "cluster: lab"`)
 	}
 
-	var wrong fieldErrors
-	validateValue(&wrong, "", "", value, reflect.TypeFor[File]())
-	if err := lines.locate(wrong); err != nil {
+	var errs fieldErrors
+	validateValue(&errs, "", "", value, reflect.TypeFor[File]())
+	if err := lines.locate(errs); err != nil {
 		return nil, err
 	}
 	return lines, json.Unmarshal(value, f)
@@ -46,7 +46,7 @@ func (f *File) decodeYAML(text []byte) (keyLines, error) {
 
 // validateValue adds an error for each unknown key and each value of the wrong type. key is the
 // last field name in path, and selects the example.
-func validateValue(wrong *fieldErrors, path, key string, value json.RawMessage, t reflect.Type) {
+func validateValue(errs *fieldErrors, path, key string, value json.RawMessage, t reflect.Type) {
 	var (
 		items   []json.RawMessage
 		entries map[string]json.RawMessage
@@ -54,33 +54,33 @@ func validateValue(wrong *fieldErrors, path, key string, value json.RawMessage, 
 	)
 	switch shapeOf(t) {
 	case reflect.Pointer:
-		validateValue(wrong, path, key, value, t.Elem())
+		validateValue(errs, path, key, value, t.Elem())
 	case reflect.Slice:
 		err = json.Unmarshal(value, &items)
 		for i, item := range items {
-			validateValue(wrong, fmt.Sprintf("%s[%d]", path, i), key, item, t.Elem())
+			validateValue(errs, fmt.Sprintf("%s[%d]", path, i), key, item, t.Elem())
 		}
 	case reflect.Map:
 		err = json.Unmarshal(value, &entries)
 		for _, name := range slices.Sorted(maps.Keys(entries)) {
-			validateValue(wrong, joinPath(path, name), key, entries[name], t.Elem())
+			validateValue(errs, joinPath(path, name), key, entries[name], t.Elem())
 		}
 	case reflect.Struct:
 		err = json.Unmarshal(value, &entries)
 		_, types := keysOf(t)
 		for _, name := range slices.Sorted(maps.Keys(entries)) {
 			if types[name] == nil {
-				wrong.add("%s is not a known key (%s)", joinPath(path, name), suggestKey(name, t))
+				errs.add("%s is not a known key (%s)", joinPath(path, name), suggestKey(name, t))
 				continue
 			}
-			validateValue(wrong, joinPath(path, name), name, entries[name], types[name])
+			validateValue(errs, joinPath(path, name), name, entries[name], types[name])
 		}
 	default:
 		err = json.Unmarshal(value, reflect.New(t).Interface())
 	}
 
 	if err != nil {
-		wrong.add("%s %s", path, explainWrongType(key, value, t))
+		errs.add("%s %s", path, explainWrongType(key, value, t))
 	}
 }
 
@@ -104,7 +104,8 @@ func keysOf(t reflect.Type) (names []string, types map[string]reflect.Type) {
 			continue
 		}
 		name = cmp.Or(name, field.Name)
-		names, types[name] = append(names, name), field.Type
+		names = append(names, name)
+		types[name] = field.Type
 	}
 	return names, types
 }
@@ -215,7 +216,7 @@ func suggestKey(unknown string, t reflect.Type) string {
 
 	const maxListed = 10
 	switch {
-	case 2*distance(nearest) < max(len(unknown), len(nearest)):
+	case 2*distance(nearest) < max(len(unknown), len(nearest)): // less than half of the name differs
 		return fmt.Sprintf("did you mean %q?", nearest)
 	case len(names) <= maxListed:
 		return "valid keys: " + strings.Join(names, ", ")

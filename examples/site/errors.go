@@ -93,7 +93,9 @@ func (l keyLines) record(path string, node *yaml.Node) error {
 			return fmt.Errorf("line %d: %s is already set on line %d: remove one of them",
 				key.Line, keyPath, seen[key.Value])
 		}
-		seen[key.Value], l[keyPath] = key.Line, key.Line
+
+		seen[key.Value] = key.Line
+		l[keyPath] = key.Line
 		if err := l.record(keyPath, value); err != nil {
 			return err
 		}
@@ -114,11 +116,11 @@ func (l keyLines) find(message string) int {
 
 // locate returns one error with all messages and their lines, in the order of the file. It returns
 // nil if there are no messages.
-func (l keyLines) locate(wrong fieldErrors) error {
-	if len(wrong) == 0 {
+func (l keyLines) locate(errs fieldErrors) error {
+	if len(errs) == 0 {
 		return nil
 	}
-	messages := slices.SortedStableFunc(slices.Values(wrong), func(a, b string) int { return l.find(a) - l.find(b) })
+	messages := slices.SortedStableFunc(slices.Values(errs), func(a, b string) int { return l.find(a) - l.find(b) })
 	for i, message := range messages {
 		if line := l.find(message); line > 0 {
 			messages[i] = fmt.Sprintf("line %d: %s", line, message)

@@ -28,7 +28,7 @@ type InstallCommands struct {
 	Arm     []string           `json:"arm"`
 	Status  []string           `json:"status"`
 	Disarm  []string           `json:"disarm"`
-	Timeout lifecycle.Duration `json:"timeout,omitzero"` // of each command. Default: 2m
+	Timeout lifecycle.Duration `json:"timeout,omitzero"` // per command. Default: 2m
 }
 
 // Join selects how a reinstalled node joins the Kubernetes cluster.
@@ -73,45 +73,46 @@ func (in *Installer) resolvePrograms(dir string) error {
 	return err
 }
 
-func (f *File) validateInstaller(wrong *fieldErrors) {
+func (f *File) validateInstaller(errs *fieldErrors) {
 	in := f.Installer
 	switch {
-	case in == nil, f.isStandalone(): // see validateWithoutKubernetes
+	case in == nil, f.isStandalone(): // validateWithoutKubernetes rejects an installer for such hosts
 		return
 	case f.Gateway != "":
-		wrong.add("installer is set, but CSM installs the nodes behind a gateway: remove installer")
+		errs.add("installer is set, but CSM installs the nodes behind a gateway: remove installer")
 		return
 	case f.Inventory != FromFile:
-		wrong.add("installer needs inventory: %s, because a rebuild deletes the Node: list all nodes", FromFile)
+		errs.add("installer needs inventory: %s, because a rebuild deletes the Node: list all nodes", FromFile)
 	}
+
 	switch {
 	case (in.Netboot == nil) == (in.Commands == nil):
-		wrong.add("installer needs either netboot or commands: see docs/guides/reinstall.md")
+		errs.add("installer needs either netboot or commands: see docs/guides/reinstall.md")
 	case in.Netboot != nil:
-		in.Netboot.validate(wrong)
-		in.Netboot.validateLogin(f.SSH, wrong)
+		in.Netboot.validate(errs)
+		in.Netboot.validateLogin(f.SSH, errs)
 	case len(in.Commands.Arm) == 0 || len(in.Commands.Status) == 0 || len(in.Commands.Disarm) == 0:
-		wrong.add("installer.commands needs arm, status and disarm: give each as [PROGRAM, ARGUMENT, ...]")
+		errs.add("installer.commands needs arm, status and disarm: give each as [PROGRAM, ARGUMENT, ...]")
 	case in.Commands.Timeout < 0:
-		wrong.add("installer.commands.timeout is negative: use a duration such as 2m")
+		errs.add("installer.commands.timeout is negative: use a duration such as 2m")
 	}
-	f.validateJoin(wrong)
+	f.validateJoin(errs)
 }
 
-func (f *File) validateJoin(wrong *fieldErrors) {
+func (f *File) validateJoin(errs *fieldErrors) {
 	in := f.Installer
 	if in.Kubeadm != nil && in.Join != JoinByKubeadm {
-		wrong.add("installer.kubeadm is used only with join: %s: remove it", JoinByKubeadm)
+		errs.add("installer.kubeadm is used only with join: %s: remove it", JoinByKubeadm)
 	}
 	switch in.Join {
 	case JoinByKubeadm, JoinByItself:
 	case JoinByAction:
 		if !f.hasJoinActionFor(lifecycle.Master) && !f.hasJoinActionFor(lifecycle.Worker) {
-			wrong.add("installer.join is %s, but no action joins a node: add one with phase: join and applies: %s",
+			errs.add("installer.join is %s, but no action joins a node: add one with phase: join and applies: %s",
 				JoinByAction, ncn.Always)
 		}
 	default:
-		wrong.add("installer.join must be %s, %s (the new system joins by itself) or %s (of the phase join)",
+		errs.add("installer.join must be %s, %s (the new system joins by itself) or %s (of the phase join)",
 			JoinByKubeadm, JoinByItself, JoinByAction)
 	}
 }
@@ -130,6 +131,7 @@ func (s *Site) configureInstaller() (err error) {
 	if in == nil {
 		return nil
 	}
+
 	s.NCN.Platform = s.File.platformForJoin()
 	if c := in.Commands; c != nil {
 		s.NCN.Installer = cmdinstall.New(cmdinstall.Config{
@@ -137,6 +139,7 @@ func (s *Site) configureInstaller() (err error) {
 		})
 		return nil
 	}
+
 	s.netboot, err = in.Netboot.newInstaller(s.Journal, s.File.SSH)
 	if err != nil {
 		return fmt.Errorf("installer.netboot: %s", lifecycle.CauseText(err))

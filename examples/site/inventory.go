@@ -45,39 +45,39 @@ func (f *File) renameControlPlaneRole() {
 	}
 }
 
-func (f *File) validateInventorySettings(wrong *fieldErrors) {
+func (f *File) validateInventorySettings(errs *fieldErrors) {
 	switch {
 	case f.Inventory == "" && f.Gateway == "" && f.hasRole(lifecycle.Standalone):
-		wrong.add("inventory is missing: set inventory: %s for the hosts in nodes", FromFile)
+		errs.add("inventory is missing: set inventory: %s for the hosts in nodes", FromFile)
 	case f.isComputeOnly(): // nodes has only BMCs, by the names in Slurm
 		return
 	case f.Inventory == "" && f.Gateway == "": // without BSS, nothing would notice an armed CSM node
-		wrong.add("gateway is missing: give its base URL, or set inventory: %s for a cluster without Cray services",
+		errs.add("gateway is missing: give its base URL, or set inventory: %s for a cluster without Cray services",
 			FromKubernetes)
 	case f.Inventory != "" && f.Gateway != "":
-		wrong.add("inventory is set, but the gateway lists the nodes: remove inventory")
+		errs.add("inventory is set, but the gateway lists the nodes: remove inventory")
 	case f.Inventory != "" && f.Inventory != FromKubernetes && f.Inventory != FromFile:
-		wrong.add("inventory must be %s or %s", FromKubernetes, FromFile)
+		errs.add("inventory must be %s or %s", FromKubernetes, FromFile)
 	case f.Inventory == FromFile && len(f.Nodes) == 0:
-		wrong.add("nodes is missing: list all nodes with their roles, as in nodes: {n1: {role: worker}}")
+		errs.add("nodes is missing: list all nodes with their roles, as in nodes: {n1: {role: worker}}")
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(f.Nodes)) {
 		switch n := f.Nodes[name]; {
 		case lifecycle.CheckName(name) != nil:
-			wrong.add("nodes.%s is not a valid node name: use a lowercase DNS name, such as worker1", name)
+			errs.add("nodes.%s is not a valid node name: use a lowercase DNS name, such as worker1", name)
 		case n.Role != "" && f.Gateway != "":
-			wrong.add("nodes.%s.role is set, but the gateway lists the roles: remove role", name)
-		case n.Role == "" && f.Inventory != FromFile:
-		case n.Role == "" && f.isOnlyForSlurm(name):
+			errs.add("nodes.%s.role is set, but the gateway lists the roles: remove role", name)
+		case n.Role == "" && f.Inventory != FromFile: // the inventory has the role
+		case n.Role == "" && f.isOnlyForSlurm(name): // needs no role
 		case n.Role != lifecycle.Master && n.Role != lifecycle.Worker && n.Role != lifecycle.Standalone:
-			wrong.add("nodes.%s.role must be master or worker, or standalone for a host outside Kubernetes", name)
+			errs.add("nodes.%s.role must be master or worker, or standalone for a host outside Kubernetes", name)
 		}
 	}
 }
 
-// isOnlyForSlurm reports whether an entry of nodes has a use without a role, at a Slurm site that
-// also lists standalone hosts: it has the address of the head node, or the BMC of a compute node.
+// isOnlyForSlurm reports whether an entry of nodes only gives the address of the Slurm head node or
+// the BMC of a compute node, at a site that also lists standalone hosts.
 func (f *File) isOnlyForSlurm(name string) bool {
 	isComputeNode := f.Compute.Power && f.Nodes[name].BMC != ""
 	isSlurmNode := name == f.Slurm || isComputeNode
@@ -94,7 +94,8 @@ func (f *File) newInventory(api kube.Nodes) lifecycle.Inventory {
 		if n.Role == lifecycle.Standalone {
 			hosts = append(hosts, node)
 		} else {
-			members, overrides[name] = append(members, node), node
+			members = append(members, node)
+			overrides[name] = node
 		}
 	}
 	if f.isComputeOnly() || f.isStandalone() {
@@ -129,12 +130,12 @@ const (
 	DatastoreExternal       Datastore = "external"
 )
 
-func (f *File) validateDatastore(wrong *fieldErrors) {
+func (f *File) validateDatastore(errs *fieldErrors) {
 	switch {
 	case f.Datastore == "":
 	case f.Datastore != DatastoreOnControlPlane && f.Datastore != DatastoreExternal:
-		wrong.add("datastore must be %s or %s", DatastoreOnControlPlane, DatastoreExternal)
+		errs.add("datastore must be %s or %s", DatastoreOnControlPlane, DatastoreExternal)
 	case f.Gateway != "" || !f.HasKubernetes():
-		wrong.add("datastore is only for Kubernetes without a gateway: remove datastore")
+		errs.add("datastore is only for Kubernetes without a gateway: remove datastore")
 	}
 }

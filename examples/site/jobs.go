@@ -27,12 +27,15 @@ func NewJobService(n *ncn.Site, compute crus.Session, sessions maintenance.Confi
 		workflows["rebuild"] = ncn.Spec{Op: ncn.OpRebuild, Role: ncn.AnyRole}
 	}
 	maps.Copy(workflows, sessions.Workflows)
-	sessions.Site, sessions.Workflows = n, workflows
+	sessions.Site = n
+	sessions.Workflows = workflows
+
 	kinds := []job.Kind{ncn.Kind(n), maintenance.Kind(sessions)}
 	if compute.WLM != nil {
 		compute.Journal = n.Journal
 		kinds = append(kinds, crus.Kind(compute))
 	}
+
 	jobs := job.New(n.Journal, kinds...)
 	jobs.PollInterval = n.PollInterval
 	return jobs
@@ -59,16 +62,16 @@ type Maintenance struct {
 }
 
 func (m Maintenance) toConfig(trust *tls.Config) maintenance.Config {
-	s := maintenance.Config{
+	cfg := maintenance.Config{
 		MaxConcurrent:  m.MaxConcurrent,
 		DownloadDir:    m.Directory,
 		Workflows:      m.Workflows,
 		ArchivePlugins: m.ArchivePlugins,
 	}
 	if m.Directory != "" {
-		s.Source = bootsrv.NewURLSource(bootsrv.URLConfig{
+		cfg.Source = bootsrv.NewURLSource(bootsrv.URLConfig{
 			Egress: bootsrv.Egress{Hosts: m.From, Private: m.Private}, TLS: trust,
 		})
 	}
-	return s
+	return cfg
 }

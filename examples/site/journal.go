@@ -18,7 +18,7 @@ import (
 // "journal-ca".
 type JournalEtcd struct {
 	Endpoints []string           `json:"endpoints"`        // client URLs of all members
-	Prefix    string             `json:"prefix,omitempty"` // of all keys. Default: /lifecycle/<cluster>/
+	Prefix    string             `json:"prefix,omitempty"` // key prefix. Default: /lifecycle/<cluster>/
 	Lease     lifecycle.Duration `json:"lease,omitzero"`   // until an unreachable controller loses its jobs. Default: 15s
 }
 
@@ -30,19 +30,19 @@ func (f *File) journalEtcdConfig(secrets lifecycle.Credentials) etcdjournal.Conf
 	}
 }
 
-func (f *File) validateJournalSettings(wrong *fieldErrors) {
+func (f *File) validateJournalSettings(errs *fieldErrors) {
 	switch {
 	case f.JournalEtcd == nil && f.Journal == "":
-		wrong.add("journal is missing: give a directory for the records of jobs, as in journal: journal")
+		errs.add("journal is missing: give a directory for the records of jobs, as in journal: journal")
 	case f.JournalEtcd == nil:
 	case f.Journal != "":
-		wrong.add("journalEtcd conflicts with journal: set either journal or journalEtcd")
+		errs.add("journalEtcd conflicts with journal: set either journal or journalEtcd")
 	case f.isStandalone():
-		wrong.add("journalEtcd is for several controllers, but the locks of standalone hosts are in a file on one " +
+		errs.add("journalEtcd is for several controllers, but the locks of standalone hosts are in a file on one " +
 			"machine: give these hosts a site file with journal: DIRECTORY")
 	default:
 		if err := f.journalEtcdConfig(nil).Check(); err != nil {
-			wrong.add("journalEtcd: %v", err)
+			errs.add("journalEtcd: %v", err)
 		}
 	}
 }

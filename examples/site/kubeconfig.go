@@ -82,16 +82,9 @@ func listKubeIdentities(id kubeclient.Identity) []string {
 //
 // It is an error if a context that is named siteName leads to another cluster.
 func findKubectlConfig(siteName string) (path, context string, err error) {
-	var files []string
-	for _, file := range filepath.SplitList(os.Getenv("KUBECONFIG")) {
-		if file == "" {
-			continue
-		}
-		absolute, err := filepath.Abs(file)
-		if err != nil {
-			return "", "", lifecycle.Invalid.Errorf("KUBECONFIG: %w", err)
-		}
-		files = append(files, absolute)
+	files, err := listKubeconfigsInEnv()
+	if err != nil {
+		return "", "", err
 	}
 	if len(files) > 0 {
 		path = files[0]
@@ -128,4 +121,19 @@ func findKubectlConfig(siteName string) (path, context string, err error) {
 			merged.CurrentContext)
 	}
 	return path, merged.CurrentContext, nil
+}
+
+// listKubeconfigsInEnv returns the absolute paths of the files in $KUBECONFIG.
+func listKubeconfigsInEnv() (files []string, _ error) {
+	for _, file := range filepath.SplitList(os.Getenv("KUBECONFIG")) {
+		if file == "" {
+			continue
+		}
+		absolute, err := filepath.Abs(file)
+		if err != nil {
+			return nil, lifecycle.Invalid.Errorf("KUBECONFIG: %w", err)
+		}
+		files = append(files, absolute)
+	}
+	return files, nil
 }

@@ -59,6 +59,8 @@ func RecordLogin(ctx context.Context, path string, given LoginOverrides) (Login,
 
 	nodes, listErr := s.listNodesToTest(ctx)
 	agentKeys := listAgentKeys(ctx)
+
+	// Start with the most likely settings.
 	l := Login{SSH: SSH{
 		User: cmp.Or(given.User, s.File.SSH.User), KnownHosts: cmp.Or(given.KnownHosts, "~/.ssh/known_hosts"),
 	}}
@@ -68,7 +70,9 @@ func RecordLogin(ctx context.Context, path string, given LoginOverrides) (Login,
 	if given.Key == "" {
 		keys = listDefaultKeys(agentKeys)
 	}
-	l.Key, l.Agent, l.Err = keys[0], len(agentKeys) > 0, listErr
+	l.Key = keys[0]
+	l.Agent = len(agentKeys) > 0
+	l.Err = listErr
 
 	// A login with an unrelated default key would also succeed, through the agent or IdentityFile.
 	// An installer needs a key file in any case, to authorize it on the new system.
@@ -77,8 +81,9 @@ func RecordLogin(ctx context.Context, path string, given LoginOverrides) (Login,
 	if l.Key != "" && isKeyOptional && hasOtherKeys {
 		keys = slices.Insert(keys, 0, "")
 	}
+
 	if listErr == nil {
-		l.test(ctx, nodes, keys, users)
+		l.tryKeys(ctx, nodes, keys, users)
 	}
 	if err := ctx.Err(); err != nil {
 		return Login{}, err
@@ -123,7 +128,8 @@ func (l *Login) chooseUser(nodes []lifecycle.Node) (users []string) {
 	for _, n := range nodes {
 		name, err := runner.LoginUser(n)
 		if err != nil {
-			l.Config, l.ConfigErr = "", err
+			l.Config = ""
+			l.ConfigErr = err
 			break
 		}
 		if !slices.Contains(users, name) {
@@ -144,11 +150,12 @@ func (l *Login) chooseUser(nodes []lifecycle.Node) (users []string) {
 	return users
 }
 
-// test sets Key to the first key that a node accepts, and corrects Sudo.
-func (l *Login) test(ctx context.Context, nodes []lifecycle.Node, keys, users []string) {
+// tryKeys sets Key to the first key that a node accepts, and corrects Sudo.
+func (l *Login) tryKeys(ctx context.Context, nodes []lifecycle.Node, keys, users []string) {
 	attempt := l.SSH
 	attempt.Sudo = false
-	for _, attempt.Key = range keys {
+	for _, key := range keys {
+		attempt.Key = key
 		l.Node, l.Err = attempt.logInToAny(ctx, nodes)
 		needsOtherKey := errors.Is(l.Err, lifecycle.Unauthenticated) || errors.Is(l.Err, lifecycle.Invalid)
 		if l.Node != "" || !needsOtherKey {
@@ -161,7 +168,8 @@ func (l *Login) test(ctx context.Context, nodes []lifecycle.Node, keys, users []
 
 	// Even if the tested node logs in as root, the nodes with other users still need sudo.
 	hasOtherUsers := len(users) > 1 && slices.Contains(users, "root")
-	l.Key, l.Sudo = attempt.Key, needsSudo(l.Err) || hasOtherUsers
+	l.Key = attempt.Key
+	l.Sudo = needsSudo(l.Err) || hasOtherUsers
 	if l.Sudo {
 		i := slices.IndexFunc(nodes, func(n lifecycle.Node) bool { return n.Name == l.Node })
 		_, l.Err = l.logInToAny(ctx, nodes[i:i+1])
@@ -193,7 +201,8 @@ func (s SSH) logInToAny(ctx context.Context, nodes []lifecycle.Node) (node strin
 	var logins sync.WaitGroup
 	for i := range errs {
 		logins.Go(func() {
-			if errs[i] = ncn.CheckLogin(ctx, site.Host(nodes[i].Name)); isAccepted(errs[i]) {
+			errs[i] = ncn.CheckLogin(ctx, site.Host(nodes[i].Name))
+			if isAccepted(errs[i]) {
 				cancel()
 			}
 		})
@@ -228,9 +237,10 @@ func (s SSH) newRunner() *sshrun.Runner {
 
 // fillTemplate sets the keys of a template's section ssh, and disables those without a value.
 func (s SSH) fillTemplate(text []byte) []byte {
-	for key, value := range map[string]any{
+	values := map[string]any{
 		"key": s.Key, "knownHosts": s.KnownHosts, "config": s.Config, "user": s.User, "sudo": s.Sudo, "agent": s.Agent,
-	} {
+	}
+	for key, value := range values {
 		line := regexp.MustCompile(`(?m)^  #?(` + key + `: .*)$`)
 		if value == "" || value == false {
 			text = line.ReplaceAll(text, []byte("  #$1"))

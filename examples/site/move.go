@@ -65,26 +65,33 @@ func (s *Site) MoveStateToNode(ctx context.Context, node, dir string) error {
 	}
 
 	return local.Move(ctx, to.Name+":"+dir, func(ctx context.Context, began time.Time) error {
-		r, w := io.Pipe()
-		packed := make(chan error, 1)
-		go func() {
-			err := s.File.writeSiteFilesTar(w, dir+".incoming", began)
-			_ = w.Close() // the script notices an archive without its last member
-			packed <- err
-		}()
-		_, err := to.Exec(ctx, lifecycle.Command{Name: "site.move", Script: moveScript, Args: []string{dir}, Stdin: r})
-		_ = r.Close()
-		if packErr := <-packed; packErr != nil && !errors.Is(packErr, io.ErrClosedPipe) {
-			return lifecycle.Precondition.Errorf("a local file cannot be read: %w", packErr)
-		}
-		if exit, ok := errors.AsType[*lifecycle.ExitError](err); ok {
-			// The directory may exist if the script reports that (75) or was killed.
-			if exit.Status >= 75 || exit.Status < 0 {
-				return lifecycle.Unknown.Errorf("%w", err)
-			}
-		}
-		return err
+		return s.sendSiteFiles(ctx, to, dir, began)
 	})
+}
+
+// sendSiteFiles streams the site's local files to move.sh on the node, which unpacks them into dir.
+func (s *Site) sendSiteFiles(ctx context.Context, to ncn.Host, dir string, began time.Time) error {
+	r, w := io.Pipe()
+	packed := make(chan error, 1)
+	go func() {
+		err := s.File.writeSiteFilesTar(w, dir+".incoming", began)
+		_ = w.Close() // the script notices an archive without its last member
+		packed <- err
+	}()
+
+	_, err := to.Exec(ctx, lifecycle.Command{Name: "site.move", Script: moveScript, Args: []string{dir}, Stdin: r})
+	_ = r.Close()
+	if packErr := <-packed; packErr != nil && !errors.Is(packErr, io.ErrClosedPipe) {
+		return lifecycle.Precondition.Errorf("a local file cannot be read: %w", packErr)
+	}
+
+	if exit, ok := errors.AsType[*lifecycle.ExitError](err); ok {
+		// The directory may exist if the script reports that (75) or was killed.
+		if exit.Status >= 75 || exit.Status < 0 {
+			return lifecycle.Unknown.Errorf("%w", err)
+		}
+	}
+	return err
 }
 
 // writeSiteFilesTar writes the site's local files as a tar archive of the directory dir.
@@ -154,7 +161,9 @@ func (a *checksumArchive) addTree(name, local string) error {
 		h.Size = info.Size()
 		return a.addFile(h, file)
 	}
-	h.Typeflag, h.Name = tar.TypeDir, path.Join(a.dir, name)+"/"
+
+	h.Typeflag = tar.TypeDir
+	h.Name = path.Join(a.dir, name) + "/"
 	if err := a.tar.WriteHeader(h); err != nil {
 		return err
 	}
@@ -176,11 +185,13 @@ func (a *checksumArchive) addText(name string, text []byte) error {
 }
 
 func (a *checksumArchive) addFile(h *tar.Header, content io.Reader) error {
-	name, sum := h.Name, sha256.New()
+	name := h.Name
 	h.Name = path.Join(a.dir, name)
 	if err := a.tar.WriteHeader(h); err != nil {
 		return err
 	}
+
+	sum := sha256.New()
 	_, err := io.CopyN(io.MultiWriter(a.tar, sum), content, h.Size)
 	a.sums = fmt.Appendf(a.sums, "%x  %s\n", sum.Sum(nil), name)
 	return err

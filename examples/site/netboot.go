@@ -38,53 +38,50 @@ type Netboot struct {
 	OwnLogin bool `json:"ownLogin,omitempty"`
 }
 
-func (n *Netboot) validate(wrong *fieldErrors) {
+func (n *Netboot) validate(errs *fieldErrors) {
 	u, err := url.Parse(n.URL)
 	isBaseURL := err == nil && u.Hostname() != "" && n.URL == "http://"+u.Host
 	if !isBaseURL {
-		wrong.add("installer.netboot.url must be the URL at which nodes reach this machine, " +
+		errs.add("installer.netboot.url must be the URL at which nodes reach this machine, " +
 			"such as http://192.0.2.1:8080")
 	}
 	if _, _, err := net.SplitHostPort(n.Listen); err != nil && n.Listen != "" {
-		wrong.add("installer.netboot.listen must be an address with a port, such as :8080")
+		errs.add("installer.netboot.listen must be an address with a port, such as :8080")
 	}
 
 	if n.Root == "" {
-		wrong.add("installer.netboot.root is missing: give the directory created by ncnctl bootsrv init --installer")
+		errs.add("installer.netboot.root is missing: give the directory created by ncnctl bootsrv init --installer")
 	}
 	if _, err := ParseImage(n.Image); err != nil {
-		wrong.add("installer.netboot.image must be PATH/VERSION, such as debian/12")
+		errs.add("installer.netboot.image must be PATH/VERSION, such as debian/12")
 	}
 
 	for i, line := range n.AuthorizedKeys {
 		_, _, _, _, err := ssh.ParseAuthorizedKey([]byte(line))
 		isOneKey := err == nil && !strings.ContainsAny(line, "\r\n")
 		if !isOneKey {
-			wrong.add(
-				"installer.netboot.authorizedKeys[%d] is not a public key: use one such as ssh-ed25519 AAAA...",
-				i,
-			)
+			errs.add("installer.netboot.authorizedKeys[%d] is not a public key: use one such as ssh-ed25519 AAAA...", i)
 		}
 	}
 }
 
 // validateLogin rejects SSH settings that may not work on a reinstalled node. The shipped templates
 // authorize keys only for root.
-func (n *Netboot) validateLogin(login SSH, wrong *fieldErrors) {
+func (n *Netboot) validateLogin(login SSH, errs *fieldErrors) {
 	const orOwn = "or set up the login in your templates and set installer.netboot.ownLogin"
 	switch {
 	case n.OwnLogin:
 	case login.User != "" && login.User != "root":
-		wrong.add("ssh.user is not root, the only user of a reinstalled node: remove ssh.user and ssh.sudo, %s", orOwn)
+		errs.add("ssh.user is not root, the only user of a reinstalled node: remove ssh.user and ssh.sudo, %s", orOwn)
 	case login.Sudo:
-		wrong.add("ssh.sudo is set, but a reinstalled node may not have sudo: remove ssh.sudo, %s", orOwn)
+		errs.add("ssh.sudo is set, but a reinstalled node may not have sudo: remove ssh.sudo, %s", orOwn)
 	case login.User == "" && login.Config+login.Credential != "":
-		wrong.add("ssh.user is missing, so ssh.config or ssh.credential may select a user that a reinstalled "+
+		errs.add("ssh.user is missing, so ssh.config or ssh.credential may select a user that a reinstalled "+
 			"node lacks: set ssh.user to root, %s", orOwn)
 	case login.Port != 0 && login.Port != 22:
-		wrong.add("ssh.port is not 22, the port of a reinstalled node: remove ssh.port, %s", orOwn)
+		errs.add("ssh.port is not 22, the port of a reinstalled node: remove ssh.port, %s", orOwn)
 	case len(n.AuthorizedKeys) == 0 && login.Key == "":
-		wrong.add("installer.netboot.authorizedKeys is missing: without ssh.key, list the public key of the login")
+		errs.add("installer.netboot.authorizedKeys is missing: without ssh.key, list the public key of the login")
 	}
 }
 
@@ -130,17 +127,16 @@ type netbootInstaller struct {
 
 func (n *Netboot) newInstaller(journal journal.Journal, login SSH) (*netbootInstaller, error) {
 	in := &netbootInstaller{server: bootsrv.Config{Content: bootsrv.NewDir(n.Root), BaseURL: n.URL, Allow: n.Allow}}
-	in.image, _ = ParseImage(n.Image) // validated
+	in.image, _ = ParseImage(n.Image) // validate has checked the name
 	keys, err := n.keysForRoot(login)
-	if err == nil && n.Nodes != "" {
-		in.nodes = yamlnodes.New(yamlnodes.Config{Dir: n.Nodes, Log: slog.Default()})
-		in.server.Nodes = in.nodes
-		if err = in.nodes.Load(context.Background()); err != nil {
-			err = fmt.Errorf("installer.netboot.nodes: %s", lifecycle.CauseText(err))
-		}
-	}
 	if err != nil {
 		in.fault = lifecycle.Invalid.Errorf("%v", err)
+	} else if n.Nodes != "" {
+		in.nodes = yamlnodes.New(yamlnodes.Config{Dir: n.Nodes, Log: slog.Default()})
+		in.server.Nodes = in.nodes
+		if err := in.nodes.Load(context.Background()); err != nil {
+			in.fault = lifecycle.Invalid.Errorf("installer.netboot.nodes: %s", lifecycle.CauseText(err))
+		}
 	}
 
 	cfg := netboot.Config{
@@ -192,6 +188,7 @@ func (s *Site) ServeNetboot(ctx context.Context) error {
 	if in.fault != nil {
 		return in.fault
 	}
+
 	group, ctx := errgroup.WithContext(ctx)
 	if in.nodes != nil {
 		group.Go(func() error { return in.nodes.Run(ctx, 2*time.Second) })

@@ -33,14 +33,14 @@ type notification struct {
 
 const defaultNotifyTimeout = 30 * time.Second
 
-func (n *Notify) validate(wrong *fieldErrors) {
+func (n *Notify) validate(errs *fieldErrors) {
 	if n == nil {
 		return
 	}
 	if n.Run == "" {
-		wrong.add("notify.run is missing: give a script, as in run: logger $MESSAGE")
+		errs.add("notify.run is missing: give a script, as in run: logger $MESSAGE")
 	}
-	wrong.addNegative("notify", map[string]lifecycle.Duration{"timeout": n.Timeout})
+	errs.addNegative("notify", map[string]lifecycle.Duration{"timeout": n.Timeout})
 }
 
 // notify runs the site's command and reports whether it succeeded. A failure does not affect any
@@ -51,11 +51,11 @@ func (s *Site) notify(ctx context.Context, n notification) bool {
 	if n.NeedsAttention {
 		event = "needs-attention"
 	}
-	ctx, cancel := context.WithTimeout(
-		context.WithoutCancel(ctx),
-		cmp.Or(time.Duration(command.Timeout), defaultNotifyTimeout),
-	)
+
+	timeout := cmp.Or(time.Duration(command.Timeout), defaultNotifyTimeout)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
 	defer cancel()
+
 	const maxText = 2000
 	cmd := exec.CommandContext(ctx, "/bin/sh", "-ec", command.Run)
 	cmd.Env = append(os.Environ(), "CLUSTER="+s.File.Cluster, "EVENT="+event, "JOB="+n.Job,

@@ -129,75 +129,75 @@ func (f *File) ncnChecks() (all []ncn.Check) {
 // maxTimeout prevents overflow in the steps that add several timeouts together.
 const maxTimeout = 8760 * time.Hour
 
-func (f *File) validateProcedure(wrong *fieldErrors) {
+func (f *File) validateProcedure(errs *fieldErrors) {
 	t := f.Timeouts
 	timeouts := map[string]lifecycle.Duration{
 		"boot": t.Boot, "install": t.Install, "drain": t.Drain, "capacity": t.Capacity, "services": t.Services,
 		"minReady": t.MinReady, "configuration": t.Configuration, "validation": t.Validation, "outage": t.Outage,
 	}
-	wrong.addNegative("timeouts", timeouts)
+	errs.addNegative("timeouts", timeouts)
 	for _, key := range slices.Sorted(maps.Keys(timeouts)) {
 		if time.Duration(timeouts[key]) > maxTimeout {
-			wrong.add("timeouts.%s is longer than a year: use at most 8760h", key)
+			errs.add("timeouts.%s is longer than a year: use at most 8760h", key)
 		}
 	}
 
 	if f.isComputeOnly() {
-		wrong.addIfSet("is only for management nodes: use the keys of compute", map[string]bool{
+		errs.addIfSet("is only for management nodes: use the keys of compute", map[string]bool{
 			"timeouts": t != Timeouts{}, "actions": len(f.Actions) > 0, "checks": len(f.Checks) > 0,
 			"conditions": len(f.Conditions) > 0,
 		})
 	}
 
-	before := len(*wrong)
+	before := len(*errs)
 	for i, a := range f.Actions {
-		a.validate(wrong, fmt.Sprintf("actions[%d]", i))
+		a.validate(errs, fmt.Sprintf("actions[%d]", i))
 	}
 	for i, c := range f.Checks {
-		c.validate(wrong, fmt.Sprintf("checks[%d]", i))
+		c.validate(errs, fmt.Sprintf("checks[%d]", i))
 	}
-	if len(*wrong) == before { // otherwise, ncn would report the same mistake again
-		f.validateEntries(wrong)
+	if len(*errs) == before { // otherwise, ncn would report the same mistake again
+		f.validateEntries(errs)
 	}
 }
 
 // validate covers the mistakes that package ncn would describe by the names of its Go fields.
-func (a Action) validate(wrong *fieldErrors, path string) {
+func (a Action) validate(errs *fieldErrors, path string) {
 	hasScriptKeys := a.Run != "" || a.Check != "" || a.Host != "" || a.Timeout != 0
 	if len(a.Program) > 0 && hasScriptKeys {
-		wrong.add("%s.program replaces the script: leave run, check, host and timeout out", path)
+		errs.add("%s.program replaces the script: leave run, check, host and timeout out", path)
 	}
-	validateApplies(wrong, path, a.Applies)
-	validateWaiver(wrong, path, a.Waiver)
+	validateApplies(errs, path, a.Applies)
+	validateWaiver(errs, path, a.Waiver)
 }
 
 // validate is like [Action.validate].
-func (c Check) validate(wrong *fieldErrors, path string) {
+func (c Check) validate(errs *fieldErrors, path string) {
 	if strings.TrimSpace(c.Run) == "" {
-		wrong.add("%s.run is missing: give a script, as in run: mountpoint /data", path)
+		errs.add("%s.run is missing: give a script, as in run: mountpoint /data", path)
 	}
-	validateApplies(wrong, path, cmp.Or(c.Applies, ncn.Always))
-	validateWaiver(wrong, path, c.Waiver)
+	validateApplies(errs, path, cmp.Or(c.Applies, ncn.Always))
+	validateWaiver(errs, path, c.Waiver)
 }
 
-func validateApplies(wrong *fieldErrors, path string, applies ncn.Applies) {
+func validateApplies(errs *fieldErrors, path string, applies ncn.Applies) {
 	if applies != ncn.Always && applies != ncn.OnRequest {
-		wrong.add("%s.applies must be %s or %s", path, ncn.Always, ncn.OnRequest)
+		errs.add("%s.applies must be %s or %s", path, ncn.Always, ncn.OnRequest)
 	}
 }
 
-func validateWaiver(wrong *fieldErrors, path string, rule ncn.WaiverRule) {
+func validateWaiver(errs *fieldErrors, path string, rule ncn.WaiverRule) {
 	if rule != "" && rule != ncn.Waivable && rule != ncn.Mandatory {
-		wrong.add("%s.waiver must be %s or %s", path, ncn.Waivable, ncn.Mandatory)
+		errs.add("%s.waiver must be %s or %s", path, ncn.Waivable, ncn.Mandatory)
 	}
 }
 
 // validateEntries reports the first list item that [ncn.Site.Check] rejects. It adds the items one
 // at a time, because the error does not say which one is wrong.
-func (f *File) validateEntries(wrong *fieldErrors) {
+func (f *File) validateEntries(errs *fieldErrors) {
 	var own ncn.Site
 	checks, actions, conditions := f.ncnChecks(), f.ncnActions(), f.ncnConditions()
-	for _, list := range []struct {
+	lists := []struct {
 		key      string
 		length   int
 		useFirst func(n int)
@@ -206,11 +206,13 @@ func (f *File) validateEntries(wrong *fieldErrors) {
 		{"actions", len(actions), func(n int) { own.Actions = actions[:n] }},
 		{"conditions", len(conditions), func(n int) { own.Conditions = conditions[:n] }},
 		{"disposable", len(f.Disposable), func(n int) { own.DisposablePaths = f.Disposable[:n] }},
-	} {
+	}
+
+	for _, list := range lists {
 		for i := range list.length {
 			list.useFirst(i + 1)
 			if err := own.Check(); err != nil {
-				wrong.add("%s[%d]: %s", list.key, i, lifecycle.CauseText(err))
+				errs.add("%s[%d]: %s", list.key, i, lifecycle.CauseText(err))
 				return
 			}
 		}

@@ -144,7 +144,7 @@ type Site struct {
 	rebootExec *sshrun.Runner
 	netboot    *netbootInstaller     // nil without installer.netboot
 	tokens     lifecycle.TokenSource // for the gateway
-	tls        *tls.Config           // of HTTP
+	tls        *tls.Config           // trusts File.CA
 }
 
 // Load reads a site file and returns the site with its transports. It opens no connections.
@@ -178,17 +178,7 @@ func parseSite(text []byte, dir string) (*Site, error) {
 		return nil, err
 	}
 
-	paths := f.LocalPathFields()
-	paths["metrics"] = &f.MetricsDir // belongs to an exporter, and is not moved
-	for _, p := range paths {
-		if *p, err = expandHome(*p); err != nil {
-			return nil, err
-		}
-		if *p != "" && !filepath.IsAbs(*p) {
-			*p = filepath.Join(dir, *p)
-		}
-	}
-	if err := f.Installer.resolvePrograms(dir); err != nil {
+	if err := f.resolvePaths(dir); err != nil {
 		return nil, err
 	}
 
@@ -197,6 +187,23 @@ func parseSite(text []byte, dir string) (*Site, error) {
 		return nil, lines.locate(fieldErrors{err.Error()})
 	}
 	return s, nil
+}
+
+// resolvePaths expands ~/ in the file's local paths, and resolves the relative ones against dir.
+func (f *File) resolvePaths(dir string) error {
+	paths := f.LocalPathFields()
+	paths["metrics"] = &f.MetricsDir // belongs to an exporter, and is not moved
+	for _, field := range paths {
+		path, err := expandHome(*field)
+		if err != nil {
+			return err
+		}
+		if path != "" && !filepath.IsAbs(path) {
+			path = filepath.Join(dir, path)
+		}
+		*field = path
+	}
+	return f.Installer.resolvePrograms(dir)
 }
 
 // expandHome replaces a leading ~/ with the user's home directory.
@@ -216,11 +223,17 @@ func expandHome(path string) (string, error) {
 // to use in a copy of the site.
 func (f *File) LocalPathFields() map[string]*string {
 	paths := map[string]*string{
-		"credentials.json": &f.Credentials, "kubeconfig": &f.Kubeconfig, "ssh_key": &f.SSH.Key,
-		"known_hosts": &f.SSH.KnownHosts, "backups": &f.Backups, "journal": &f.Journal,
-		"downloads": &f.Maintenance.Directory,
-		"ca.pem":    &f.CA, "bmc_ca.pem": &f.BMCs.CA, "ssh_key-cert.pub": &f.SSH.Certificate,
-		"ssh_config": &f.SSH.Config,
+		"credentials.json": &f.Credentials,
+		"kubeconfig":       &f.Kubeconfig,
+		"ca.pem":           &f.CA,
+		"bmc_ca.pem":       &f.BMCs.CA,
+		"ssh_config":       &f.SSH.Config,
+		"ssh_key":          &f.SSH.Key,
+		"ssh_key-cert.pub": &f.SSH.Certificate,
+		"known_hosts":      &f.SSH.KnownHosts,
+		"backups":          &f.Backups,
+		"journal":          &f.Journal,
+		"downloads":        &f.Maintenance.Directory,
 	}
 	if f.Vault != nil {
 		paths["vault_token"], paths["vault_jwt"] = &f.Vault.Token, &f.Vault.JWT
@@ -232,47 +245,47 @@ func (f *File) LocalPathFields() map[string]*string {
 }
 
 func (f *File) validate() fieldErrors {
-	var wrong fieldErrors
+	var errs fieldErrors
 	if f.Cluster == "" {
-		wrong.add("cluster is missing: name the cluster, as in cluster: lab")
+		errs.add("cluster is missing: name the cluster, as in cluster: lab")
 	}
-	f.validateJournalSettings(&wrong)
+	f.validateJournalSettings(&errs)
 	if !f.HasKubernetes() {
-		f.validateWithoutKubernetes(&wrong)
+		f.validateWithoutKubernetes(&errs)
 	}
 	if f.InCluster && f.Kubeconfig+f.KubeContext != "" {
-		wrong.add("inCluster uses the pod's service account: remove kubeconfig and kubeContext")
+		errs.add("inCluster uses the pod's service account: remove kubeconfig and kubeContext")
 	}
 	if f.Gateway != "" && !isHTTPURL(f.Gateway) {
-		wrong.add("gateway must be a URL, such as https://api-gw.example")
+		errs.add("gateway must be a URL, such as https://api-gw.example")
 	}
 	if f.Gateway == "" && f.BMCs.Locks != nil {
-		wrong.add("bmcs.locks needs the API gateway: set gateway to a URL such as https://api-gw.example")
+		errs.add("bmcs.locks needs the API gateway: set gateway to a URL such as https://api-gw.example")
 	}
 
-	f.validateCredentialSources(&wrong)
-	f.validateInventorySettings(&wrong)
-	f.validateInstaller(&wrong)
-	f.validateHSMNodeSettings(&wrong)
-	f.validateComputeSettings(&wrong)
-	f.validateBackupSettings(&wrong)
-	f.BMCs.validate(&wrong)
-	f.validateSSHSettings(&wrong)
-	f.validateProcedure(&wrong)
-	f.validateDatastore(&wrong)
-	f.Notify.validate(&wrong)
+	f.validateCredentialSources(&errs)
+	f.validateInventorySettings(&errs)
+	f.validateInstaller(&errs)
+	f.validateHSMNodeSettings(&errs)
+	f.validateComputeSettings(&errs)
+	f.validateBackupSettings(&errs)
+	f.BMCs.validate(&errs)
+	f.validateSSHSettings(&errs)
+	f.validateProcedure(&errs)
+	f.validateDatastore(&errs)
+	f.Notify.validate(&errs)
 
 	if f.Limits.MaxUnavailable < 0 {
-		wrong.add("limits.maxUnavailable is negative: use a number of nodes, such as 2")
+		errs.add("limits.maxUnavailable is negative: use a number of nodes, such as 2")
 	}
 	if f.Limits.MaxPerZone < 0 {
-		wrong.add("limits.maxPerZone is negative: use a number of nodes, such as 2")
+		errs.add("limits.maxPerZone is negative: use a number of nodes, such as 2")
 	}
 	if f.isComputeOnly() && f.Limits != (DisruptionLimits{}) {
-		wrong.add("limits is for management nodes: remove it")
+		errs.add("limits is for management nodes: remove it")
 	}
-	wrong.addNegative("", map[string]lifecycle.Duration{"keep": f.Keep, "limits.wait": f.Limits.Wait})
-	return wrong
+	errs.addNegative("", map[string]lifecycle.Duration{"keep": f.Keep, "limits.wait": f.Limits.Wait})
+	return errs
 }
 
 // HasKubernetes reports whether the file names a Kubernetes cluster.
@@ -294,7 +307,10 @@ func (f File) buildSite() (*Site, error) {
 	secrets, tokens := f.newCredentialsAndTokens(api, s.HTTP)
 	journal, hostKeys := f.newJournal(secrets)
 	ssh := f.SSH.runnerConfig(secrets, hostKeys)
-	s.Journal, s.tokens, s.exec, s.rebootExec = journal, tokens, sshrun.New(ssh), newRebootRunner(ssh)
+	s.Journal = journal
+	s.tokens = tokens
+	s.exec = sshrun.New(ssh)
+	s.rebootExec = newRebootRunner(ssh)
 
 	s.NCN = &ncn.Site{
 		Exec:     s.exec,
@@ -309,9 +325,11 @@ func (f File) buildSite() (*Site, error) {
 		Limits:       f.Limits.toNCN(),
 		SettleTime:   time.Duration(f.Settle),
 		PollInterval: time.Duration(f.Poll),
+		Conditions:   f.ncnConditions(),
+		ExternalEtcd: f.Datastore == DatastoreExternal,
+		LegacyBoot:   f.BMCs.Firmware == Legacy,
+		NetworkFirst: f.BMCs.NetworkFirst,
 	}
-	s.NCN.Conditions = f.ncnConditions()
-	s.NCN.ExternalEtcd = f.Datastore == DatastoreExternal
 	if f.Notify != nil {
 		s.NCN.Observer = s.notifyOfEvent
 	}
@@ -328,7 +346,6 @@ func (f File) buildSite() (*Site, error) {
 	if f.hasBMCs() {
 		s.NCN.Power = f.BMCs.newPowerController(secrets, bmcRoots)
 	}
-	s.NCN.LegacyBoot, s.NCN.NetworkFirst = f.BMCs.Firmware == Legacy, f.BMCs.NetworkFirst
 
 	if f.Gateway == "" {
 		s.NCN.Inventory = f.newInventory(s.NCN.Kube)
@@ -344,14 +361,15 @@ func (f File) buildSite() (*Site, error) {
 
 // configureCrayClients creates the clients that go through the gateway and sets the platform.
 func (s *Site) configureCrayClients() {
-	f, tokens := s.File, s.tokens
+	f := s.File
 	nodes := map[string]csm.Override{}
 	for name, n := range f.Nodes {
 		nodes[name] = csm.Override{Addr: n.Addr, BMC: n.BMC}
 	}
 	gateway := csm.Config{
-		Gateway: f.Gateway, HTTP: s.HTTP, Tokens: tokens, Nodes: nodes, DeputyKeys: s.NCN.Credentials,
+		Gateway: f.Gateway, HTTP: s.HTTP, Tokens: s.tokens, Nodes: nodes, DeputyKeys: s.NCN.Credentials,
 	}
+
 	s.NCN.Power = s.withHSMLockGuard(s.NCN.Power, csm.NewLocks(gateway))
 	s.CSM = csm.NewServices(gateway)
 	csm.Configure(s.NCN, s.CSM)

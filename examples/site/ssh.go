@@ -16,41 +16,43 @@ type SSH struct {
 	User        string             `json:"user"`                  // Default: see sshrun.Config.User
 	Sudo        bool               `json:"sudo,omitempty"`        // run all commands under sudo -n
 	Key         string             `json:"key"`                   // private key file
-	Certificate string             `json:"certificate,omitempty"` // of Key. Default: Key + "-cert.pub", if that exists
+	Certificate string             `json:"certificate,omitempty"` // for Key. Default: Key + "-cert.pub", if that exists
 	Agent       bool               `json:"agent,omitempty"`       // use the keys of the agent at $SSH_AUTH_SOCK
 	Credential  string             `json:"credential,omitempty"`  // name of a credential whose password is a private key
 	KnownHosts  string             `json:"knownHosts"`            // known_hosts file
 	ProxyJump   string             `json:"proxyJump,omitempty"`   // jump hosts, as for ssh -J
 	Port        int                `json:"port,omitempty"`        // for addresses without one. Default: 22
-	Timeout     lifecycle.Duration `json:"timeout,omitzero"`      // of a login. Default: 10s
+	Timeout     lifecycle.Duration `json:"timeout,omitzero"`      // per login. Default: 10s
 	// HostKeys is the source of a reinstalled node's host key: first-boot (default), announced, or
 	// ca, which needs a @cert-authority line in KnownHosts.
 	HostKeys ncn.HostKeySource `json:"hostKeys,omitempty"`
 }
 
-func (f *File) validateSSHSettings(wrong *fieldErrors) {
+func (f *File) validateSSHSettings(errs *fieldErrors) {
 	keys := ncn.Site{HostKeys: f.SSH.HostKeys}
 	if err := keys.Check(); err != nil {
-		wrong.add("ssh.hostKeys: %v", err)
+		errs.add("ssh.hostKeys: %v", err)
 	}
 	if isPEM(f.SSH.Key) {
-		wrong.add("ssh.key contains a key: give the path of its file, such as ~/.ssh/id_ed25519")
+		errs.add("ssh.key contains a key: give the path of its file, such as ~/.ssh/id_ed25519")
 	}
 	if isPEM(f.SSH.Credential) {
-		wrong.add("ssh.credential contains a key: give the name of a credential, such as ssh")
+		errs.add("ssh.credential contains a key: give the name of a credential, such as ssh")
 	}
-	if f.isComputeOnly() && f.Slurm == "" {
+
+	if f.isComputeOnly() && f.Slurm == "" { // scontrol runs locally, so nothing uses SSH
 		return
 	}
-	if f.SSH.Key+f.SSH.Credential+f.SSH.Config == "" && !f.SSH.Agent {
-		wrong.add("ssh.key is missing: give a file such as ~/.ssh/id_ed25519, " +
+	hasKeySetting := f.SSH.Key != "" || f.SSH.Credential != "" || f.SSH.Config != ""
+	if !hasKeySetting && !f.SSH.Agent {
+		errs.add("ssh.key is missing: give a file such as ~/.ssh/id_ed25519, " +
 			"or set ssh.agent, ssh.credential or ssh.config")
 	}
 	if f.SSH.KnownHosts == "" {
-		wrong.add("ssh.knownHosts is missing: give a file such as ~/.ssh/known_hosts")
+		errs.add("ssh.knownHosts is missing: give a file such as ~/.ssh/known_hosts")
 	}
-	if f.SSH.Agent && f.SSH.Key+f.SSH.Credential+f.SSH.Config+os.Getenv("SSH_AUTH_SOCK") == "" {
-		wrong.add("ssh.agent is set, but SSH_AUTH_SOCK is not: start ssh-agent, or set ssh.key")
+	if f.SSH.Agent && !hasKeySetting && os.Getenv("SSH_AUTH_SOCK") == "" {
+		errs.add("ssh.agent is set, but SSH_AUTH_SOCK is not: start ssh-agent, or set ssh.key")
 	}
 }
 
@@ -64,7 +66,8 @@ func (s SSH) runnerConfig(secrets lifecycle.Credentials, hostKeys sshrun.HostKey
 		cfg.AgentSocket = os.Getenv("SSH_AUTH_SOCK")
 	}
 	if s.Credential != "" {
-		cfg.Credentials, cfg.Credential = secrets, s.Credential
+		cfg.Credentials = secrets
+		cfg.Credential = s.Credential
 	}
 	return cfg
 }

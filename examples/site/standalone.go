@@ -32,14 +32,14 @@ func (f *File) hasRole(role lifecycle.Role) bool {
 }
 
 // validateWithoutKubernetes rejects the keys that would have no effect without Kubernetes.
-func (f *File) validateWithoutKubernetes(wrong *fieldErrors) {
+func (f *File) validateWithoutKubernetes(errs *fieldErrors) {
 	if !f.isComputeOnly() && !f.isStandalone() {
-		wrong.add("kubeconfig is missing: give a file such as ~/.kube/config, or set inCluster: true")
+		errs.add("kubeconfig is missing: give a file such as ~/.kube/config, or set inCluster: true")
 		return
 	}
 
 	const needsKubernetes = "needs Kubernetes, but the file has no kubeconfig: remove it"
-	wrong.addIfSet(needsKubernetes, map[string]bool{
+	errs.addIfSet(needsKubernetes, map[string]bool{
 		"kubeContext": f.KubeContext != "", "kubeIdentity": f.KubeIdentity != "", "etcd": len(f.Etcd) > 0,
 		"secrets": len(f.Secrets) > 0,
 	})
@@ -48,10 +48,11 @@ func (f *File) validateWithoutKubernetes(wrong *fieldErrors) {
 	}
 
 	t := f.Timeouts
-	wrong.addIfSet(needsKubernetes, map[string]bool{
+	errs.addIfSet(needsKubernetes, map[string]bool{
 		"limits.maxPerZone": f.Limits.MaxPerZone != 0, "archive.allowUnencryptedKeys": f.Archive.AllowUnencryptedKeys,
 		"timeouts.drain": t.Drain != 0, "timeouts.capacity": t.Capacity != 0,
 	})
+
 	forRebuilds := map[string]bool{
 		"installer": f.Installer != nil, "disposable": len(f.Disposable) > 0, "ssh.hostKeys": f.SSH.HostKeys != "",
 		"archive.services": len(f.Archive.Services) > 0, "timeouts.install": t.Install != 0,
@@ -61,8 +62,8 @@ func (f *File) validateWithoutKubernetes(wrong *fieldErrors) {
 		rebuildPhases := []ncn.Phase{ncn.Restored, ncn.Join, ncn.Upgraded}
 		forRebuilds[fmt.Sprintf("actions[%d]", i)] = slices.Contains(rebuildPhases, ncn.Phase(a.Phase))
 	}
-	wrong.addIfSet("is only for rebuilds, and standalone hosts cannot be rebuilt: remove it", forRebuilds)
-	wrong.addIfSet("matches no host of this site: use the role standalone", f.findKeysForOtherRoles())
+	errs.addIfSet("is only for rebuilds, and standalone hosts cannot be rebuilt: remove it", forRebuilds)
+	errs.addIfSet("matches no host of this site: use the role standalone", f.findKeysForOtherRoles())
 }
 
 // findKeysForOtherRoles maps each key that names roles to whether it excludes standalone hosts.
@@ -91,7 +92,7 @@ func (f *File) findKeysForOtherRoles() map[string]bool {
 // inspects the machine for a kubelet.
 type mixedInventory struct {
 	cluster lifecycle.Inventory
-	source  Inventory // of cluster
+	source  Inventory // where cluster gets its nodes
 	hosts   lifecycle.StaticInventory
 	api     kube.Nodes
 }

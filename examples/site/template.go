@@ -70,7 +70,11 @@ func WriteTemplateFile(path, kind, cluster string, hosts ...string) error {
 	if text, err = recordKubeCluster(text, cluster); err != nil {
 		return err
 	}
+	return writeNewFile(path, text)
+}
 
+// writeNewFile creates a file and its directory. It removes the file if it cannot write all of it.
+func writeNewFile(path string, text []byte) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return lifecycle.Invalid.Errorf("%w", err)
 	}
@@ -81,6 +85,7 @@ func WriteTemplateFile(path, kind, cluster string, hosts ...string) error {
 	if err != nil {
 		return lifecycle.Invalid.Errorf("%w", err)
 	}
+
 	_, err = file.Write(text)
 	if err = errors.Join(err, file.Close()); err != nil {
 		return lifecycle.Unavailable.Errorf("%w", errors.Join(err, os.Remove(path)))

@@ -72,7 +72,8 @@ func parseSSHHosts(lists []string) (hosts []sshHost, err error) {
 			return nil, lifecycle.Invalid.Errorf("%s and %s do not name the same user: give all hosts one user, "+
 				"or leave the users out and set ssh.config in the site file", words[0], word)
 		}
-		hosts, isListed[h.name] = append(hosts, h), true
+		hosts = append(hosts, h)
+		isListed[h.name] = true
 	}
 	return hosts, nil
 }

@@ -78,14 +78,13 @@ func (c TimerCall) formatMetrics(cluster string) (text []byte) {
 		describe(name, help)
 		text = fmt.Appendf(text, "%s{%s} %d\n", name, labels, value)
 	}
-	oneIf := map[bool]int64{true: 1}
+
+	oneIf := map[bool]int64{true: 1, false: 0}
+	isBlocked := errors.As(c.Err, new(*ncn.TimerBlockedError))
 	add("lifecycle_timer_last_call_time_seconds", "End of the last call.", time.Now().Unix())
 	add("lifecycle_timer_last_call_failed", "1 after an error other than deferred nodes.", oneIf[c.hasFailed()])
-	add(
-		"lifecycle_timer_blocked",
-		"1 while the timer is blocked.",
-		oneIf[errors.As(c.Err, new(*ncn.TimerBlockedError))],
-	)
+	add("lifecycle_timer_blocked", "1 while the timer is blocked.", oneIf[isBlocked])
+
 	const wait = "lifecycle_timer_wait_start_time_seconds"
 	describe(wait, "Since when a node has been waiting for the work of a timer.")
 	for _, w := range c.Result.Waiting {
@@ -97,35 +96,48 @@ func (c TimerCall) formatMetrics(cluster string) (text []byte) {
 // notificationState records what operators have been told about a timer.
 type notificationState struct {
 	Sent     time.Time `json:"sent,omitzero"`
-	Troubles []string  `json:"troubles,omitempty"` // in the last notification
+	Problems []string  `json:"troubles,omitempty"` // in the last notification
 	Done     []string  `json:"done,omitempty"`     // finished nodes that have not been reported yet
 }
 
-func (s *Site) notifyOfChanges(ctx context.Context, c TimerCall, file string) {
-	var state notificationState
-	path, err := s.File.prepareStatePath(file)
-	if text, readErr := os.ReadFile(path); readErr == nil && json.Unmarshal(text, &state) != nil {
-		state = notificationState{}
+// readNotificationState returns an empty state if the file is missing or damaged.
+func readNotificationState(path string) notificationState {
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return notificationState{}
 	}
+	var state notificationState
+	if err := json.Unmarshal(text, &state); err != nil {
+		return notificationState{}
+	}
+	return state
+}
+
+// notifyOfChanges sends a notification if one is due. A state file that cannot be written must not
+// suppress it, so that error is only reported at the end.
+func (s *Site) notifyOfChanges(ctx context.Context, c TimerCall, file string) {
+	path, stateErr := s.File.prepareStatePath(file)
+	state := readNotificationState(path)
 	state.Done = slices.Compact(slices.Sorted(slices.Values(append(state.Done, c.listDoneNodes()...))))
-	if err == nil {
-		err = state.save(path) // a state that cannot be replaced may be stale
+	if stateErr == nil {
+		stateErr = state.save(path) // a state that cannot be replaced may be stale
 	}
 
 	problems := c.listProblems()
 	age := time.Since(state.Sent)
-	hasChanged := len(state.Done) > 0 || !slices.Equal(problems, state.Troubles)
-	mayBeStale := err != nil || age < 0 || age >= remindAfter
+	hasChanged := len(state.Done) > 0 || !slices.Equal(problems, state.Problems)
+	mayBeStale := stateErr != nil || age < 0 || age >= remindAfter
 	isReminderDue := len(problems) > 0 && mayBeStale
 	if !hasChanged && !isReminderDue {
 		return
 	}
 
-	if isSent := s.notify(ctx, c.newNotification(state.Done)); isSent && err == nil {
-		err = notificationState{Sent: time.Now(), Troubles: problems}.save(path)
+	isSent := s.notify(ctx, c.newNotification(state.Done))
+	if isSent && stateErr == nil {
+		stateErr = notificationState{Sent: time.Now(), Problems: problems}.save(path)
 	}
-	if err != nil {
-		s.warn(fmt.Errorf("the notification could not be recorded, and will be repeated: %w", err))
+	if stateErr != nil {
+		s.warn(fmt.Errorf("the notification could not be recorded, and will be repeated: %w", stateErr))
 	}
 }
 
@@ -192,6 +204,7 @@ func (c TimerCall) listProblems() (problems []string) {
 	if c.hasFailed() {
 		problems = append(problems, string(lifecycle.KindOf(c.Err))+" "+identifyCauses(journal.CausesOf(c.Err)))
 	}
+
 	causes := map[string]string{}
 	if last := c.lastJob(); last.Halted == "" { // a halted job may reach different nodes on each call
 		for _, h := range last.Hosts {
@@ -229,6 +242,7 @@ func (c TimerCall) newNotification(done []string) notification {
 	if blocked, ok := errors.AsType[*ncn.TimerBlockedError](c.Err); ok {
 		n.Job = blocked.Job
 	}
+
 	switch {
 	case c.Err == nil:
 	case !c.hasFailed():

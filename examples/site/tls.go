@@ -23,9 +23,11 @@ func (s *Site) setUpHTTPAndCAs() (bmcRoots *x509.CertPool, err error) {
 			return nil, fmt.Errorf("ca: %w", err)
 		}
 	}
+
 	transport := http.DefaultTransport.(*http.Transport).Clone()
 	transport.TLSClientConfig = s.tls.Clone()
 	s.HTTP = &http.Client{Transport: transport}
+
 	if s.File.BMCs.CA == "" {
 		return s.tls.RootCAs, nil
 	}
