@@ -62,7 +62,8 @@ func newCertificate(
 		parent, parentKey = c, key
 	}
 
-	c.NotBefore, c.NotAfter = time.Now().Add(-time.Hour), time.Now().AddDate(1, 0, 0)
+	c.NotBefore = time.Now().Add(-time.Hour)
+	c.NotAfter = time.Now().AddDate(1, 0, 0)
 	der, err := x509.CreateCertificate(rand.Reader, c, parent, &key.PublicKey, parentKey)
 	if err != nil {
 		return nil, nil, err

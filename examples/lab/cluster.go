@@ -39,10 +39,8 @@ func (c *Config) setDefaultsAndValidate() error {
 	case c.Dir == "":
 		return lifecycle.Invalid.Errorf("Config.Dir is empty: name a directory for the lab's files")
 	case c.Speed < 0 || math.IsNaN(c.Speed) || math.IsInf(c.Speed, 0):
-		return lifecycle.Invalid.Errorf(
-			"invalid speed %v: must be a factor relative to real machines, such as 100",
-			c.Speed,
-		)
+		return lifecycle.Invalid.Errorf("invalid speed %v: must be a factor relative to real machines, such as 100",
+			c.Speed)
 	case !slices.Contains([]fakes.Release{fakes.CSM12, fakes.CSM14, fakes.CSM16, fakes.CSM17}, c.Release):
 		return lifecycle.Invalid.Errorf("unknown release %q: must be 1.2, 1.4, 1.6 or 1.7", c.Release)
 	case c.Masters < 0 || c.Workers < 0 || c.Storage < 0 || c.Standalone < 0:
@@ -83,7 +81,9 @@ func (l *Lab) createFakeCluster() (sls []byte, err error) {
 }
 
 func (l *Lab) createCSMCluster(layout fakes.Layout) (sls []byte, err error) {
-	layout.Masters, layout.Workers, layout.Storage = l.cfg.Masters, l.cfg.Workers, l.cfg.Storage
+	layout.Masters = l.cfg.Masters
+	layout.Workers = l.cfg.Workers
+	layout.Storage = l.cfg.Storage
 	layout.Compute = 40
 	layout.Release = l.cfg.Release
 	for _, n := range l.cfg.Nodes {

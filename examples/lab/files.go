@@ -48,10 +48,10 @@ const siteFileHeading = "# A lab: a fake cluster on this machine. This file is r
 // programs.
 type accessInfo struct {
 	gateway        string
-	handler        http.Handler     // of the gateway
+	handler        http.Handler     // serves the gateway
 	secured        *securedServices // nil unless Config.Secured
 	issuer         *tokenIssuer
-	storeID        string // of the backup store
+	storeID        string // identifies the backup store
 	kubeconfig     []byte
 	etcd           []string // client URLs
 	kubeToken      lifecycle.Secret
@@ -200,7 +200,8 @@ func (l *Lab) writeCSMFilesAndRenderSite(access accessInfo, knownHosts []byte) (
 func (l *Lab) buildSiteFile(access accessInfo) site.File {
 	bmcs := site.BMCs{Locks: &site.Locks{}}
 	if l.cfg.Redfish {
-		bmcs.Protocols, bmcs.Pins = []site.Protocol{site.Redfish, site.IPMI}, access.pins
+		bmcs.Protocols = []site.Protocol{site.Redfish, site.IPMI}
+		bmcs.Pins = access.pins
 	}
 	return site.File{
 		Cluster:     "lab",

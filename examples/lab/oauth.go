@@ -24,7 +24,7 @@ const tokenLifetime = time.Hour
 // tokenIssuer signs bearer tokens for examples/server. The lab's other services do not accept these
 // tokens, because they have their own token endpoint.
 type tokenIssuer struct {
-	url    string // of the gateway
+	url    string // the gateway's URL
 	client credential
 	keys   jose.JSONWebKeySet
 	signer jose.Signer

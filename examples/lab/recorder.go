@@ -93,7 +93,9 @@ func (r *eventRecorder) recordToleranceChange() {
 	var now ClusterDetail
 	now.Masters, now.Storage = r.cluster.FailureTolerance()
 	if r.first == nil {
-		r.first, r.last, r.least = &now, now, now
+		r.first = &now
+		r.last = now
+		r.least = now
 	}
 	if now != r.last {
 		r.last = now

@@ -47,7 +47,8 @@ func (i *accessInfo) serveSecureEtcd(cluster *fakes.Cluster) (*fakeetcd.Server, 
 
 func serveEtcdForClientsOf(ca *certificateAuthority, cluster *fakes.Cluster) (*fakeetcd.Server, error) {
 	config := ca.serverTLSConfig()
-	config.ClientAuth, config.ClientCAs = tls.RequireAndVerifyClientCert, x509.NewCertPool()
+	config.ClientAuth = tls.RequireAndVerifyClientCert
+	config.ClientCAs = x509.NewCertPool()
 	config.ClientCAs.AddCert(ca.root)
 	return fakeetcd.ServeTLS(cluster, config)
 }

@@ -99,9 +99,9 @@ type IPMIDetail struct {
 	BMC    string `json:"bmc"` // its xname
 	User   string `json:"user,omitempty"`
 	Suite  int    `json:"suite,omitempty"`  // cipher suite (IPMI v2.0, table 22-20)
-	Action string `json:"action,omitempty"` // of a chassis command
-	Param  int    `json:"param,omitempty"`  // of a boot option (IPMI v2.0, table 28-14)
-	Data   string `json:"data,omitempty"`   // of a boot option, in hex
+	Action string `json:"action,omitempty"` // set for a chassis command
+	Param  int    `json:"param,omitempty"`  // number of a boot option (IPMI v2.0, table 28-14)
+	Data   string `json:"data,omitempty"`   // value of a boot option, in hex
 	Code   int    `json:"code"`             // completion code of the response; 0 is success
 	Lost   bool   `json:"lost,omitempty"`   // no response was sent
 }
@@ -121,7 +121,7 @@ type RedfishDetail struct {
 // MachineDetail is the state of a machine after a change.
 type MachineDetail struct {
 	Generation int    `json:"generation"` // starts at 1, and grows with each installation
-	BootID     string `json:"bootID"`     // of the last boot
+	BootID     string `json:"bootID"`     // identifies the last boot
 	Image      string `json:"image"`      // as in [Node]
 }
 

@@ -40,11 +40,7 @@ func newRepairHandler(nodes lifecycle.Inventory, api kube.API, bmcs power.Contro
 	mux := http.NewServeMux()
 	serve := func(method string, do func(ctx context.Context, node string, bmc power.BMC) error) {
 		mux.HandleFunc(method+" /repair/{node}", func(w http.ResponseWriter, r *http.Request) {
-			node, err := nodes.Node(r.Context(), r.PathValue("node"))
-			if err == nil && node.Role != lifecycle.Worker {
-				err = lifecycle.Invalid.Errorf("%s is not a worker; use ncnctl power, which has its safety checks",
-					node.Name)
-			}
+			node, err := findWorker(r.Context(), nodes, r.PathValue("node"))
 			if err == nil {
 				err = do(r.Context(), node.Name, power.BMCOf(node))
 			}
@@ -70,4 +66,16 @@ func newRepairHandler(nodes lifecycle.Inventory, api kube.API, bmcs power.Contro
 		return kube.Uncordon(ctx, api, node)
 	})
 	return mux
+}
+
+func findWorker(ctx context.Context, nodes lifecycle.Inventory, name string) (lifecycle.Node, error) {
+	node, err := nodes.Node(ctx, name)
+	if err != nil {
+		return node, err
+	}
+	if node.Role != lifecycle.Worker {
+		return node, lifecycle.Invalid.Errorf("%s is not a worker; use ncnctl power, which has its safety checks",
+			node.Name)
+	}
+	return node, nil
 }

@@ -58,13 +58,16 @@ func main() {
 	if len(os.Args) < 5 {
 		log.Fatal("usage: upgrade SITE.yaml JOB-ID VERSION NODE…")
 	}
-	s, err := site.Load(os.Args[1])
+	siteFile, jobID, version, nodes := os.Args[1], os.Args[2], os.Args[3], os.Args[4:]
+
+	s, err := site.Load(siteFile)
 	if err != nil {
 		log.Fatal(err)
 	}
 	s.NCN.Observer = func(e lifecycle.Event) { log.Print(e) }
+
 	ctx, interrupts, done := lifecycle.StopOnInterrupt(context.Background())
-	err = upgrade(ctx, newJobService(s.NCN).With(interrupts.Option()), os.Args[2], os.Args[3], os.Args[4:])
+	err = upgrade(ctx, newJobService(s.NCN).With(interrupts.Option()), jobID, version, nodes)
 	done()
 	if err = errors.Join(err, s.Close()); err != nil {
 		log.Fatal(err)

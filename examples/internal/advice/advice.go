@@ -25,21 +25,14 @@ func Render(s job.Status, movesJournal bool, format func(args ...string) string)
 		var command Command
 		switch a.Remedy {
 		case job.RemedyCheck, job.RemedyOtherProgram:
-			if len(failed) == 1 && a.Host == "" { // the only error names the step
+			if len(failed) == 1 && a.Host == "" { // the job's only error already names the step
 				a.Step = ""
 			}
 			t.Hints = append(t.Hints, Hint(a))
 		case job.RemedySetOption:
 			t.Hints = append(t.Hints, OptionHint(a.Options))
 		default:
-			args, remark := remedyArguments(s, a, movesJournal)
-			lacksJob := len(args) > 1 && args[1] == "" // as in a dry run, or in the advice on a node
-			if args != nil && !lacksJob {
-				command = Command{Line: format(args...), Remark: remark}
-				// Only the reasons of these remedies can precede ", run", as "to cancel the job" can.
-				isRetry := a.Remedy == job.RemedyContinue && a.Conditional
-				command.HasClause = isRetry || a.Remedy == job.RemedyCancel
-			}
+			command = remedyCommand(s, a, movesJournal, format)
 		}
 		t.add(a, command)
 	}
@@ -47,6 +40,19 @@ func Render(s job.Status, movesJournal bool, format func(args ...string) string)
 	t.Hints = slices.Compact(t.Hints)
 	t.Alternatives = slices.DeleteFunc(t.Alternatives, func(commands []Command) bool { return len(commands) == 0 })
 	return t
+}
+
+// remedyCommand returns the command that applies a remedy, or a zero Command if there is none.
+func remedyCommand(s job.Status, a job.Advice, movesJournal bool, format func(args ...string) string) Command {
+	args, remark := remedyArguments(s, a, movesJournal)
+	isJobIDMissing := len(args) > 1 && args[1] == "" // as in a dry run, or in the advice on a node
+	if args == nil || isJobIDMissing {
+		return Command{}
+	}
+
+	// Only retries and cancellations have reasons that can precede ", run".
+	isRetry := a.Remedy == job.RemedyContinue && a.Conditional
+	return Command{Line: format(args...), Remark: remark, HasClause: isRetry || a.Remedy == job.RemedyCancel}
 }
 
 // remedyArguments returns the ncnctl arguments that apply a remedy, or nil if there are none.
@@ -130,11 +136,12 @@ func Subcommand(op ncn.Op) []string {
 	if state, ok := strings.CutPrefix(string(op), "power-"); ok {
 		return []string{"power", state}
 	}
-	own := []ncn.Op{
+
+	withOwnCommand := []ncn.Op{
 		ncn.OpRebuild, ncn.OpReboot, ncn.OpUpgrade, ncn.OpRollback, ncn.OpMaintain, ncn.OpDrain, ncn.OpUncordon,
 		ncn.OpUnlock,
 	}
-	if slices.Contains(own, op) {
+	if slices.Contains(withOwnCommand, op) {
 		return []string{string(op)}
 	}
 	return []string{"step", string(op)}
@@ -197,20 +204,31 @@ func policyFlags(p rollout.Policy) (args []string, rest rollout.Policy) {
 	}
 
 	rest = p
-	rest.MaxConcurrent, rest.MaxPerGroup, rest.Canary, rest.Serial = 0, 0, 0, false
-	rest.MaxUnavailable, rest.Budget.Total, rest.Waves = rollout.IntOrPercent{}, rollout.IntOrPercent{}, rollout.Waves{}
+	rest.MaxConcurrent = 0
+	rest.MaxUnavailable = rollout.IntOrPercent{}
+	rest.MaxPerGroup = 0
+	rest.Canary = 0
+	rest.Waves = rollout.Waves{}
+	rest.Budget.Total = rollout.IntOrPercent{}
+	rest.Serial = false
 	return args, rest
 }
 
 // describeOmissions names the settings of a spec for which [Arguments] has no flags.
 func describeOmissions(spec ncn.Spec) string {
-	var names []string
-	_, policy := policyFlags(spec.Policy)
-	for name, isSet := range map[string]bool{
-		"drain flags": spec.Drain != nil, "schedule": !reflect.ValueOf(policy).IsZero(), "docs": spec.Docs != "",
-		"paths": len(spec.Paths) > 0, "global data": len(spec.GlobalData) > 0, "validation": spec.Validate != nil,
+	_, omittedPolicy := policyFlags(spec.Policy)
+	settings := map[string]bool{
+		"drain flags":  spec.Drain != nil,
+		"schedule":     !reflect.ValueOf(omittedPolicy).IsZero(),
+		"docs":         spec.Docs != "",
+		"paths":        len(spec.Paths) > 0,
+		"global data":  len(spec.GlobalData) > 0,
+		"validation":   spec.Validate != nil,
 		"boot timeout": spec.BootTimeout != 0,
-	} {
+	}
+
+	var names []string
+	for name, isSet := range settings {
 		if isSet {
 			names = append(names, name)
 		}

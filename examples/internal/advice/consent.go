@@ -17,11 +17,10 @@ import (
 func UpdatedSpec(s job.Status, answers map[string]ncn.Consent, waive ncn.Waivers) (ncn.Spec, error) {
 	spec, err := job.SpecOf[ncn.Spec](s)
 	if err != nil {
-		return spec, lifecycle.Invalid.Errorf(
-			"job %s does not accept consent or waivers; continue it without them",
-			s.ID,
-		)
+		return spec, lifecycle.Invalid.Errorf("job %s does not accept consent or waivers; continue it without them",
+			s.ID)
 	}
+
 	if spec.Waive == nil && len(waive) > 0 {
 		spec.Waive = ncn.Waivers{}
 	}
@@ -34,29 +33,29 @@ func ConsentFlags(spec ncn.Spec) []string { return listAddedFlags(ncn.Spec{}, sp
 
 // listAddedFlags returns the flags for the consent and waivers that are in spec but not in old.
 func listAddedFlags(old, spec ncn.Spec) (args []string) {
-	addReasons := func(flag, prefix string, was, now map[string]string) {
-		for _, name := range slices.Sorted(maps.Keys(now)) {
-			if now[name] != was[name] {
-				args = append(args, flag, formatReasonFlag(prefix, name, now[name]))
+	addReasons := func(flag, prefix string, before, after map[string]string) {
+		for _, name := range slices.Sorted(maps.Keys(after)) {
+			if after[name] != before[name] {
+				args = append(args, flag, formatReasonFlag(prefix, name, after[name]))
 			}
 		}
 	}
 
 	for _, host := range slices.Sorted(maps.Keys(spec.Consent)) {
-		was, now := old.Consent[host], spec.Consent[host]
-		if now.Unreachable && !was.Unreachable {
+		before, after := old.Consent[host], spec.Consent[host]
+		if after.Unreachable && !before.Unreachable {
 			args = append(args, "--unreachable", host)
 		}
-		if now.Backup != "" && now.Backup != was.Backup {
-			args = append(args, "--from", host+"="+now.Backup)
+		if after.Backup != "" && after.Backup != before.Backup {
+			args = append(args, "--from", host+"="+after.Backup)
 		}
-		if !slices.Equal(now.Disks, was.Disks) {
-			for _, id := range now.Disks {
+		if !slices.Equal(after.Disks, before.Disks) {
+			for _, id := range after.Disks {
 				args = append(args, "--disk", host+"="+id)
 			}
 		}
-		addReasons("--accept", host+":", was.Accept, now.Accept)
-		addReasons("--waive", host+":", was.Waive, now.Waive)
+		addReasons("--accept", host+":", before.Accept, after.Accept)
+		addReasons("--waive", host+":", before.Waive, after.Waive)
 	}
 
 	addReasons("--waive", "", old.Waive, spec.Waive)

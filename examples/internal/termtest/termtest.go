@@ -14,12 +14,14 @@ func Render(output string, width int) (rows []string) {
 	eraseRows := regexp.MustCompile(`^\x1b\[(\d+)F\x1b\[J`)
 	for line := range strings.Lines(output) {
 		for m := eraseRows.FindStringSubmatch(line); m != nil; m = eraseRows.FindStringSubmatch(line) {
-			n, _ := strconv.Atoi(m[1])
-			rows, line = rows[:len(rows)-n], line[len(m[0]):]
+			erased, _ := strconv.Atoi(m[1])
+			rows = rows[:len(rows)-erased]
+			line = line[len(m[0]):]
 		}
 		if line == "" {
 			break
 		}
+
 		runes := []rune(strings.TrimRight(line, "\r\n"))
 		for ; len(runes) > width; runes = runes[width:] {
 			rows = append(rows, string(runes[:width]))

@@ -144,7 +144,8 @@ func (s *Server) withServerValuesOfJob(c *apiCall, requested job.Spec, id string
 		return requested
 	}
 
-	spec.Docs, spec.GlobalData = first.Docs, first.GlobalData
+	spec.Docs = first.Docs
+	spec.GlobalData = first.GlobalData
 	return spec
 }
 
