@@ -70,7 +70,7 @@ type tarValidator struct {
 	index          map[string]int // path to index in entries, or impliedDir
 	fileCount      int            // regular files
 	tarBytes       int64          // size of the plain tar that was read
-	tarHash        hash.Hash      // of the whole plain tar; nil if the entries have their own hashes
+	tarHash        hash.Hash      // hash of the whole plain tar; nil if the entries have their own hashes
 	skipFileHashes bool
 }
 

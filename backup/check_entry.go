@@ -40,11 +40,14 @@ func (v *tarValidator) parseEntry(h *tar.Header) (Entry, error) {
 	e := Entry{Path: name, Mode: Mode(h.Mode & 0o7777), UID: h.Uid, GID: h.Gid, Size: h.Size, Link: h.Linkname}
 	switch h.Typeflag {
 	case tar.TypeReg:
-		e.Type, e.Link = File, ""
+		e.Type = File
+		e.Link = ""
 	case tar.TypeDir:
-		e.Type, e.Link = Dir, ""
+		e.Type = Dir
+		e.Link = ""
 	case tar.TypeFifo:
-		e.Type, e.Link = FIFO, ""
+		e.Type = FIFO
+		e.Link = ""
 	case tar.TypeSymlink:
 		e.Type = Symlink
 	case tar.TypeLink:

@@ -33,7 +33,7 @@ type Manifest struct {
 	Created      time.Time `json:"created"`
 	Archive      string    `json:"archive,omitempty"` // name beneath the prefix; default: archive.tar.zst
 	Bytes        int64     `json:"bytes"`             // size of the plain tar
-	SHA256       string    `json:"sha256,omitempty"`  // of the plain tar, in hex; set only for an encrypted archive
+	SHA256       string    `json:"sha256,omitempty"`  // hex digest of the plain tar; only for an encrypted archive
 	ArchiveBytes int64     `json:"archiveBytes"`
 	// ArchiveSHA256 is the hash of the stored archive, after compression and encryption, in hex.
 	ArchiveSHA256 string   `json:"archiveSHA256"`
@@ -42,7 +42,7 @@ type Manifest struct {
 	Entries       []Entry  `json:"entries,omitempty"` // for an encrypted backup, set only after decryption
 	// Meta is [Info.Meta]. It is not encrypted.
 	Meta    json.RawMessage `json:"meta,omitempty"`
-	Partial bool            `json:"partial,omitempty"` // see [Info]
+	Partial bool            `json:"partial,omitempty"` // some of the host's files are missing; see [Info]
 	Base    string          `json:"base,omitempty"`
 	// InUse lists the directories that were in use while they were copied, so their copies may be
 	// inconsistent. It is not encrypted.

@@ -160,7 +160,8 @@ func markForRemoval(all []storedBackup, keep RetentionPolicy, now time.Time) {
 
 		stored.Removed, stored.Reason = keep.shouldRemove(*stored, rank, newestGood.Sub(stored.Time), now)
 		if stored.Removed && i == newestConsistent {
-			stored.Removed, stored.Reason = false, "newest good backup in which no directory was in use"
+			stored.Removed = false
+			stored.Reason = "newest good backup in which no directory was in use"
 		}
 	}
 }
@@ -245,7 +246,8 @@ func (b *storedBackup) removeUnlessInProgress(ctx context.Context, store Store) 
 		return err
 	}
 	if changed {
-		b.Removed, b.Reason = false, "the backup is in progress"
+		b.Removed = false
+		b.Reason = "the backup is in progress"
 		return nil
 	}
 

@@ -17,7 +17,7 @@ type storedBackup struct {
 	RetentionResult
 	parsedPrefix
 	hasManifest bool
-	base        string // see [Info]
+	base        string // the backup with the files that a partial one is missing
 	archives    []Object
 
 	hadDirsInUse bool

@@ -60,11 +60,15 @@ func newEncryptingWriter(ctx context.Context, store Store, w io.Writer) (io.Writ
 		return nopWriteCloser{w}, nil, nil
 	}
 
-	out, s, err := sealer.Seal(ctx, w)
-	if err == nil && s.Algorithm == "" {
-		err = lifecycle.Internal.Errorf("the Sealer returned no Algorithm; nothing was stored: repair the Sealer")
+	out, sealing, err := sealer.Seal(ctx, w)
+	if err != nil {
+		return out, &sealing, err
 	}
-	return out, &s, err
+	if sealing.Algorithm == "" {
+		err := lifecycle.Internal.Errorf("the Sealer returned no Algorithm; nothing was stored: repair the Sealer")
+		return out, &sealing, err
+	}
+	return out, &sealing, nil
 }
 
 // nopWriteCloser is a writer whose Close does nothing.

@@ -18,7 +18,7 @@ const maxDecompressionWindow = 32 << 20
 
 // Verify reads the whole backup under prefix back from the store, compares every entry with the
 // manifest by size and hash, and runs the archive checks. Do not erase anything before Verify has
-// succeeded (I4).
+// succeeded.
 //
 // An encrypted archive is decrypted, and the returned manifest lists its entries. Without a key,
 // Verify can only compare the hash of the encrypted archive. That does not guarantee that the

@@ -10,7 +10,7 @@
 //	_, err = backup.Verify(ctx, store, prefix)               // decrypted, hashed and fully parsed
 //
 // Generate keys with age-keygen(1). Without a private key, which age calls an identity, backups can
-// be created, but neither verified nor restored. A rebuild then refuses to erase anything (I4),
+// be created, but neither verified nor restored. A rebuild then refuses to erase anything,
 // unless backup.AcceptSealed is given. Store the private key outside of the cluster. Better, use
 // two recipients, and keep the second private key in a safe.
 //

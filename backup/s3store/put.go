@@ -148,7 +148,7 @@ func withIfNoneMatchFallback(request func(ifNoneMatch *string) error) error {
 
 // checkStoredDespiteError finds out whether an object was stored although the request failed. The
 // response may have been lost, and a retry refused because the object existed by then.
-// It reads the object's put ID, and does not send the object again (I9).
+// It reads the object's put ID, and does not send the object again.
 func (s *Store) checkStoredDespiteError(ctx context.Context, fullKey, putID string, err error) error {
 	switch lifecycle.KindOf(err) {
 	case lifecycle.Invalid, lifecycle.Unauthenticated, lifecycle.Denied, lifecycle.NotFound:
