@@ -61,11 +61,14 @@ func (c *chain) SystemUUID(ctx context.Context, bmc BMC) (id string, err error) 
 	var absent bool
 	err = c.read(ctx, "SystemUUID", bmc, func(ctx context.Context, ctl Controller) (err error) {
 		id, err = SystemUUID(ctx, ctl, bmc)
-		if err == nil && id == "" {
+		if err != nil {
+			return err
+		}
+		if id == "" {
 			absent = true
 			return lifecycle.Wrap(lifecycle.Invalid.Errorf("the BMC reports no UUID"), bmc.String())
 		}
-		return err
+		return nil
 	})
 
 	if absent && lifecycle.KindOf(err) == lifecycle.Invalid { // the other Controllers do not support this BMC either

@@ -135,10 +135,13 @@ func (s *session) readBootFlags(ctx context.Context) (kept power.Boot, err error
 func (s *session) readFirmwareFlag(ctx context.Context) (flag byte) {
 	_ = s.queryWithRetry(ctx, func(ctx context.Context) error {
 		r, err := s.client.GetSystemBootOptionsParam(ctx, paramFlags, 0, 0)
-		if err == nil && len(r.ParamData) > 0 {
+		if err != nil {
+			return err
+		}
+		if len(r.ParamData) > 0 {
 			flag = r.ParamData[0] & flagEFI
 		}
-		return err
+		return nil
 	})
 	return flag
 }

@@ -14,10 +14,13 @@ func (c *controller) State(ctx context.Context, bmc power.BMC) (power.State, err
 	err := c.withSession(ctx, bmc, func(sessionCtx context.Context, s *session) error {
 		err := s.queryWithRetry(sessionCtx, func(ctx context.Context) error {
 			status, err := s.client.GetChassisStatus(ctx)
-			if err == nil && status.PowerIsOn {
+			if err != nil {
+				return err
+			}
+			if status.PowerIsOn {
 				state = power.On
 			}
-			return err
+			return nil
 		})
 		return wrapQueryError(bmc, "report its power state", ctx.Err(), err)
 	})

@@ -158,10 +158,8 @@ func (s *session) getWithRetry(
 		return nil, reply, s.statusError("return "+r.path, reply, reply.readErrorKind())
 	}
 
-	if media, _, err := mime.ParseMediaType(
-		reply.header.Get("Content-Type"),
-	); err == nil &&
-		media != "application/json" {
+	media, _, mediaErr := mime.ParseMediaType(reply.header.Get("Content-Type"))
+	if mediaErr == nil && media != "application/json" { // a missing or malformed header is tolerated
 		return nil, reply, s.errorf(lifecycle.Invalid,
 			"the BMC at %s responded to %s with %s instead of JSON: check that this is its address", s.addr, r.path,
 			sanitizeLine(media))

@@ -137,10 +137,13 @@ func (s *session) retryAfter401(ctx context.Context, r request, rejection respon
 	}
 
 	reply, err := s.sendOnce(ctx, r)
-	if err == nil && reply.status == http.StatusUnauthorized {
+	if err != nil {
+		return reply, err
+	}
+	if reply.status == http.StatusUnauthorized {
 		return response{}, s.unauthenticatedError(reply)
 	}
-	return reply, err
+	return reply, nil
 }
 
 // authMethod returns the authentication method of the next request.
