@@ -45,7 +45,7 @@ func (r Record) Err() error {
 
 // causeList collects the causes of one error.
 type causeList struct {
-	message string           // of the outermost error
+	message string           // text of the outermost error
 	kinds   []lifecycle.Kind // already known
 	causes  []Cause
 }
@@ -88,7 +88,7 @@ func (l *causeList) addTree(err error) {
 }
 
 // isShown reports whether the outermost message contains text. Other texts are not stored, because
-// a wrapper may have hidden a secret (I13).
+// a wrapper may have hidden a secret.
 func (l *causeList) isShown(text string) bool {
 	parts := strings.Split(strings.TrimSpace(text), ": ") // a lifecycle.Error drops a repeated host
 	return !slices.ContainsFunc(parts, func(part string) bool { return !strings.Contains(l.message, part) })
@@ -130,7 +130,8 @@ func (l *causeList) addCause(err lifecycle.DurableError) (hasAddedErr bool) {
 	if field, ok := findErrField(reflect.ValueOf(err)); ok && !field.IsNil() {
 		wrapped := field.Interface().(error)
 		inner.addTree(wrapped)
-		cause.Err, cause.Wraps = wrapped.Error(), len(inner.causes)
+		cause.Err = wrapped.Error()
+		cause.Wraps = len(inner.causes)
 	}
 
 	l.causes = append(l.causes, l.withoutHiddenText(cause))

@@ -159,10 +159,13 @@ func (d *Dir) readRecords(ctx context.Context, run string) ([]Record, error) {
 	}
 
 	recs, _, err := d.readRunFile(run)
-	if err == nil && len(recs) == 0 {
-		err = contract.RunNotFoundError(run)
+	if err != nil {
+		return recs, err
 	}
-	return recs, err
+	if len(recs) == 0 {
+		return recs, contract.RunNotFoundError(run)
+	}
+	return recs, nil
 }
 
 // readRunFile returns the records of a run. A run that never began has none. For a corrupt run, the

@@ -74,10 +74,13 @@ func (d *Dir) readFile(name string) ([]byte, error) {
 
 func writeAll(w io.Writer, data []byte) error {
 	n, err := w.Write(data)
-	if err == nil && n < len(data) {
-		err = io.ErrShortWrite
+	if err != nil {
+		return err
 	}
-	return err
+	if n < len(data) {
+		return io.ErrShortWrite
+	}
+	return nil
 }
 
 // writeJSONAtomically makes v the JSON of a file, durably. A new file is renamed over the old one,

@@ -23,7 +23,7 @@ type dirLease struct {
 	mu     sync.Mutex
 	file   file  // runs/<run>.jsonl, for appending, locked too; nil after Release
 	size   int64 // bytes of file, all of them whole records
-	rev    int64 // of the last record
+	rev    int64 // revision of the last record
 	broken error // an Append failed, and may have written a record
 
 	listedOpen bool // this lease has made the entry in index/open durable
@@ -217,7 +217,8 @@ func (d *Dir) openAndRepairRunFile(l *dirLease, last ownerInfo) error {
 		}
 	}
 
-	l.size, l.rev = size, int64(len(recs))
+	l.size = size
+	l.rev = int64(len(recs))
 	return d.wrapIOError("nothing was started", cmp.Or(file.Sync(), d.syncDir(filepath.Dir(name))))
 }
 

@@ -23,8 +23,8 @@ const (
 // Wait implements [Journal]. It polls every 100 ms without reading any run. It returns after at
 // most 5 seconds, because no file changes when an owner dies.
 func (d *Dir) Wait(ctx context.Context, run string, seen int64) (int64, error) {
-	now, err := d.waitForChange(ctx, run, seen)
-	return now, lifecycle.Wrap(err, "")
+	latest, err := d.waitForChange(ctx, run, seen)
+	return latest, lifecycle.Wrap(err, "")
 }
 
 func (d *Dir) waitForChange(ctx context.Context, run string, seen int64) (int64, error) {
@@ -33,12 +33,12 @@ func (d *Dir) waitForChange(ctx context.Context, run string, seen int64) (int64,
 	}
 
 	for range waitLimit / waitInterval {
-		now, err := d.readChangeToken(run)
+		latest, err := d.readChangeToken(run)
 		if err != nil {
 			return seen, err
 		}
-		if now != seen {
-			return now, nil
+		if latest != seen {
+			return latest, nil
 		}
 
 		if err := clock.Sleep(ctx, waitInterval); err != nil {

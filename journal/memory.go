@@ -413,7 +413,7 @@ func (p *Process) Remove(ctx context.Context, h RunSummary) error {
 
 // Wait implements [Journal] without polling.
 func (p *Process) Wait(ctx context.Context, run string, seen int64) (int64, error) {
-	now := seen
+	latest := seen
 	changed := make(chan struct{})
 	err := p.withLockedStore(contract.ValidateWaitArgs(ctx, run), func(m *Memory) error {
 		if m.versions[run] == seen {
@@ -426,10 +426,10 @@ func (p *Process) Wait(ctx context.Context, run string, seen int64) (int64, erro
 			m.mu.Lock()
 			delete(m.waiters, changed)
 		}
-		now = m.versions[run]
+		latest = m.versions[run]
 		return ctx.Err()
 	})
-	return now, lifecycle.Wrap(err, "")
+	return latest, lifecycle.Wrap(err, "")
 }
 
 // wakeWaiters ends the calls of Wait for run. The caller holds the store's lock.

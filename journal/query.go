@@ -79,7 +79,7 @@ type RunSummary struct {
 	Run      string
 	Target   string // from the first plan record
 	Kind     string // from the first plan record
-	ReadOnly bool   // see [PlanRecord.ReadOnly]
+	ReadOnly bool   // the run changes nothing and does not lock its target
 	Owner    string // the last owner of an open run, which may have died; empty when unknown
 	State    lifecycle.State
 	Epoch    int64     // epoch of the first record

@@ -85,7 +85,7 @@ func ReadStatus(ctx context.Context, j Journal, id string) (Status, error) {
 func StatusOf(records []Record) Status {
 	s := Status{State: lifecycle.StateOpen}
 	var (
-		index        map[string]int // of s.Steps, by step ID
+		index        map[string]int // position in s.Steps, by step ID
 		firstFinally int            // the index of the first Finally step
 		next         int            // the index from which steps may still run
 	)

@@ -20,10 +20,13 @@ func SummaryOf(recs []Record) RunSummary {
 		Run: first.Run, State: lifecycle.StateOpen, Epoch: first.Epoch, Rev: last.Rev, Began: first.Time,
 	}
 	if p := first.Plan; p != nil {
-		summary.Target, summary.Kind, summary.ReadOnly = p.Target, p.Kind, p.ReadOnly
+		summary.Target = p.Target
+		summary.Kind = p.Kind
+		summary.ReadOnly = p.ReadOnly
 	}
 	if isFinished(recs) {
-		summary.State, summary.Ended = last.State, last.Time
+		summary.State = last.State
+		summary.Ended = last.Time
 	}
 	return summary
 }

@@ -100,7 +100,7 @@ func (j *Journal) tryAcquire(ctx context.Context, c *clientv3.Client, l *heldLoc
 
 // lockState is the state of a target and a run in etcd, at one revision.
 type lockState struct {
-	last                  journal.Lease // of the target
+	last                  journal.Lease // the target's most recent lease
 	run                   storedSummary // zero for a run without records
 	targetNonce           string
 	isRunLocked           bool

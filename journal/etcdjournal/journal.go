@@ -82,9 +82,9 @@ type Journal struct {
 
 	mu      sync.Mutex
 	client  *clientv3.Client            // nil before the first request
-	session clientv3.LeaseID            // of all locks of this process; 0 before the first, and after its expiry
+	session clientv3.LeaseID            // shared by all locks of this process; 0 before the first, and after it expires
 	held    map[journal.Lease]*heldLock // until Release
-	nonces  map[string]bool             // of the locks that are held or being acquired
+	nonces  map[string]bool             // one for each lock that is held or being acquired
 }
 
 var _ journal.Journal = (*Journal)(nil)

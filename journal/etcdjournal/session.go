@@ -76,10 +76,13 @@ func (j *Journal) renewEtcdLease(ctx context.Context, c *clientv3.Client, id cli
 
 	_ = stream.Send(&etcdserverpb.LeaseKeepAliveRequest{ID: int64(id)}) // Recv returns the cause of a failure
 	renewed, err := stream.Recv()
-	if err == nil && renewed.TTL <= 0 {
+	if err != nil {
+		return err
+	}
+	if renewed.TTL <= 0 {
 		j.forgetEtcdLease(id)
 	}
-	return err
+	return nil
 }
 
 // removeStrayLocks removes this session's unused locks: those of a failed Release, and of an

@@ -15,11 +15,11 @@ import (
 // Wait implements [journal.Journal] with an etcd watch. Wait returns after Config.Lease at the
 // latest, because a watch on a hung member delivers no events.
 func (j *Journal) Wait(ctx context.Context, run string, seen int64) (int64, error) {
-	now, err := j.waitForChange(ctx, run, seen)
+	latest, err := j.waitForChange(ctx, run, seen)
 	if err != nil {
-		now = seen
+		return seen, lifecycle.Wrap(err, "")
 	}
-	return now, lifecycle.Wrap(err, "")
+	return latest, nil
 }
 
 func (j *Journal) waitForChange(ctx context.Context, run string, seen int64) (int64, error) {

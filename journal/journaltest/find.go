@@ -28,7 +28,8 @@ func (s *journalSuite) expectFindReturns(j journal.Journal, q journal.Query, wan
 // planRecordAt returns a plan record that was written some hours after noon.
 func planRecordAt(hours int, target, kind string) journal.Record {
 	rec := newPlanRecord(target)
-	rec.Time, rec.Plan.Kind = noon.Add(time.Duration(hours)*time.Hour), kind
+	rec.Time = noon.Add(time.Duration(hours) * time.Hour)
+	rec.Plan.Kind = kind
 	return rec
 }
 
@@ -82,7 +83,8 @@ func (s *journalSuite) testFindReflectsStateChanges() {
 
 	s.mustAppend(j, lease, newEndRecord(lifecycle.StateFailed))
 	s.expectFindReturns(other, open)
-	want.State, want.Ended = lifecycle.StateFailed, noon
+	want.State = lifecycle.StateFailed
+	want.Ended = noon
 	want.Rev = 2
 	want.Owner = ""
 	s.expectEqualJSON("an ended run", s.mustFind(other, journal.Query{Target: target}), []journal.RunSummary{want})
@@ -94,7 +96,8 @@ func (s *journalSuite) testFindReflectsStateChanges() {
 	s.requireNoError(j.Release(s.ctx, lease))
 	s.mustAppend(j, s.mustAcquire(j, target, "r1", bob), journal.Record{Type: journal.RecordRetry})
 	s.store.Crash(j)
-	want.State, want.Ended = lifecycle.StateOpen, time.Time{}
+	want.State = lifecycle.StateOpen
+	want.Ended = time.Time{}
 	want.Rev = 5
 	want.Owner = bob
 	s.expectEqualJSON("a retried run", s.mustFind(other, open), []journal.RunSummary{want})
@@ -172,19 +175,19 @@ func (s *journalSuite) testWait() {
 		ctx, cancel := context.WithCancel(s.ctx)
 		defer cancel()
 
-		now := seen
+		latest := seen
 		done := make(chan error, 1)
 		go func() {
 			var err error
-			for now == seen && err == nil {
-				now, err = other.Wait(ctx, run, seen)
+			for latest == seen && err == nil {
+				latest, err = other.Wait(ctx, run, seen)
 			}
 			done <- err
 		}()
 
 		change()
 		s.requireNoError(<-done)
-		return now
+		return latest
 	}
 
 	expectWakeup("", 0, func() { s.mustAppend(j, lease, newPlanRecord(target)) })
