@@ -44,7 +44,7 @@ type cachedBody struct {
 	etag   string
 	length string
 
-	ignitionVersion specVersion // of a compiled Ignition config
+	ignitionVersion specVersion // set only for a compiled Ignition config
 }
 
 // notConfiguredError returns the error for an endpoint that is not configured.

@@ -20,7 +20,7 @@ import (
 // can share the value.
 type cacheKey struct {
 	kind    cacheKind
-	name    string     // of the file, or URL
+	name    string     // file name or URL
 	version string     // of the file
 	node    *Node      // a changed node has a new pointer
 	addr    netip.Addr // the client
@@ -78,10 +78,10 @@ func (s *Server) getCachedOrOpenFile(ctx context.Context, name string) (*cachedF
 // getCachedFile returns the cached file of that name, or nil for a raw file larger than maxBytes.
 func (s *Server) getCachedFile(ctx context.Context, name string, maxBytes int64) (*cachedFile, error) {
 	cached, _ := s.cache.Get(cacheKey{kind: cachedFileKind, name: name}).(*cachedFile)
-	now := int64(time.Since(s.startedAt))
+	uptime := int64(time.Since(s.startedAt))
 	if cached != nil {
 		last := cached.checked.Load()
-		if now-last < int64(revalidateInterval) || !cached.checked.CompareAndSwap(last, now) {
+		if uptime-last < int64(revalidateInterval) || !cached.checked.CompareAndSwap(last, uptime) {
 			return cached, nil // checked recently, or another request is checking it
 		}
 	}

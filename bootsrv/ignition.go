@@ -93,11 +93,14 @@ func (s *Server) loadLocalIgnitionFile(ctx context.Context, name string) (*cache
 
 	maxBytes := s.cfg.Limits.RenderBytes
 	f, err := s.getCachedFile(ctx, "kickstarts/"+name, maxBytes)
-	if f == nil && err == nil {
-		err = lifecycle.Precondition.Errorf(
+	if err != nil {
+		return f, err
+	}
+	if f == nil {
+		return nil, lifecycle.Precondition.Errorf(
 			"the Ignition config %s exceeds %d bytes: reduce its size or raise Limits.RenderBytes", name, maxBytes)
 	}
-	return f, err
+	return f, nil
 }
 
 // handleIgnitionBinary responds to GET /ignition/bin with the Ignition binary for ?arch=, or else

@@ -86,9 +86,12 @@ func Lint(ctx context.Context, cfg Config) ([]Finding, error) {
 // newUnrestrictedSilentServer returns a server without audit and log, and without restrictions of
 // clients.
 func newUnrestrictedSilentServer(cfg Config) *Server {
-	cfg.Audit, cfg.Log = nil, nil
-	cfg.Gate, cfg.Director = nil, nil
-	cfg.Allow, cfg.Proxies = nil, nil
+	cfg.Audit = nil
+	cfg.Log = nil
+	cfg.Gate = nil
+	cfg.Director = nil
+	cfg.Allow = nil
+	cfg.Proxies = nil
 	return New(cfg)
 }
 
@@ -97,7 +100,7 @@ type configLinter struct {
 	s      *Server
 	found  map[string]*Finding
 	seen   map[digest]bool // scripts and configs that were checked
-	arches map[string]bool // of nodes with an Ignition config
+	arches map[string]bool // architectures of nodes with an Ignition config
 }
 
 func (l *configLinter) addError(file, node, text string) {

@@ -112,7 +112,8 @@ func (n Node) validateAndNormalizeKeys() (Node, error) {
 		}
 	}
 
-	n.MACs, n.Addrs = macs, addrs
+	n.MACs = macs
+	n.Addrs = addrs
 	return n, nil
 }
 

@@ -47,7 +47,7 @@ type remoteConfig struct {
 	file     *cachedFile // nil if there is no usable config
 	at       time.Time   // when file was fetched
 	pinned   bool
-	err      error       // of the last fetch
+	err      error       // result of the last fetch
 	tried    time.Time   // end of the last fetch
 	renewing atomic.Bool // a fetch runs in the background
 }
@@ -139,8 +139,8 @@ func (c *remoteConfigCache) refreshConfig(
 func (c *remoteConfigCache) fetchAndCache(
 	ctx context.Context, configURL remoteConfigURL, cached *remoteConfig,
 ) *remoteConfig {
-	if now := c.cache.Get(configURL.raw); now != nil && now != cached {
-		return now // another request has renewed the config
+	if latest := c.cache.Get(configURL.raw); latest != nil && latest != cached {
+		return latest // another request has renewed the config
 	}
 
 	c.slots <- struct{}{}
@@ -150,7 +150,8 @@ func (c *remoteConfigCache) fetchAndCache(
 	now := time.Now()
 	got := &remoteConfig{file: file, at: now, pinned: configURL.pin != "", err: err, tried: now}
 	if err != nil && lifecycle.KindOf(err) != lifecycle.NotFound && c.canServeStale(cached) {
-		got.file, got.at = cached.file, cached.at
+		got.file = cached.file
+		got.at = cached.at
 		c.log.Warn("an old remote config is served", "since", cached.at, "error", err)
 	}
 

@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	maxSegments     = 6   // of a path below /api/v1
+	maxSegments     = 6   // in a path below /api/v1
 	maxSegmentBytes = 255 // per decoded segment; the limit of common file systems
 )
 

@@ -14,7 +14,7 @@ import (
 // gitFileURL is a parsed URL.
 type gitFileURL struct {
 	scheme string // "https", "http", "ssh"
-	user   string // of ssh; may be empty
+	user   string // the SSH user; may be empty
 	host   string
 	port   string // may be empty
 	repo   string // path on the server, escaped as in the URL

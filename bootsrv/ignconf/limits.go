@@ -79,7 +79,7 @@ func (c *Compiler) checkYAMLLimits(data []byte) error {
 // measured once.
 type yamlSizer struct {
 	compiler *Compiler
-	known    map[*yaml.Node]*yamlSize // of anchored nodes; nil while a node is being measured
+	known    map[*yaml.Node]*yamlSize // sizes of anchored nodes; nil while a node is being measured
 }
 
 // yamlSize is the size and depth of a node, with its aliases expanded.

@@ -8,7 +8,7 @@ import (
 )
 
 const (
-	newcSize = 110 // of an entry's header
+	newcSize = 110 // bytes in an entry's header
 	trailer  = "TRAILER!!!"
 )
 

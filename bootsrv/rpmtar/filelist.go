@@ -68,7 +68,7 @@ type hardLinkGroup struct {
 type fileList struct {
 	files  []file
 	byName map[string]int
-	algo   uint64 // of the digests (RFC 4880, 9.4)
+	algo   uint64 // hash algorithm of the digests (RFC 4880, 9.4)
 }
 
 // readRPMFileList reads the files of a package from its header, and checks them before anything is

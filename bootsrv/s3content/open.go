@@ -213,7 +213,8 @@ func (s *objectStream) requestFromOffset() error {
 		return err
 	}
 
-	s.body, s.at = out.Body, s.pos
+	s.body = out.Body
+	s.at = s.pos
 	return nil
 }
 

@@ -31,7 +31,7 @@ type Nodes struct {
 	loading      sync.Mutex  // one load at a time; guards the fields below
 	loaded       []fileStamp // the files of the last load, also of a failed one
 	seen         []fileStamp // the files at the last check
-	failure      error       // of the last load
+	failure      error       // why the last load failed, or nil
 	lastReported string      // the last reported error, until a load succeeds
 }
 
@@ -113,11 +113,13 @@ func (n *Nodes) pollOnce(ctx context.Context) error {
 	n.loading.Lock()
 	defer n.loading.Unlock()
 
-	err := n.reloadIfChanged(ctx)
-	if err == nil && n.failure == nil {
+	if err := n.reloadIfChanged(ctx); err != nil {
+		return lifecycle.Wrap(err, "")
+	}
+	if n.failure == nil {
 		n.lastReported = ""
 	}
-	return lifecycle.Wrap(err, "")
+	return nil
 }
 
 // reloadIfChanged loads the files again after a change, or after a temporary error. Unchanged files
@@ -127,17 +129,17 @@ func (n *Nodes) reloadIfChanged(ctx context.Context) error {
 		return n.loadLocked(ctx)
 	}
 
-	now, err := n.statYAMLFiles()
+	stamps, err := n.statYAMLFiles()
 	if err != nil {
 		return err
 	}
-	settled := slices.EqualFunc(now, n.seen, fileStamp.isUnchanged)
-	n.seen = now
+	settled := slices.EqualFunc(stamps, n.seen, fileStamp.isUnchanged)
+	n.seen = stamps
 	if !settled {
 		return nil
 	}
 
-	isUnchanged := slices.EqualFunc(now, n.loaded, fileStamp.isUnchanged)
+	isUnchanged := slices.EqualFunc(stamps, n.loaded, fileStamp.isUnchanged)
 	if isUnchanged && !isRetryable(n.failure) {
 		return nil
 	}

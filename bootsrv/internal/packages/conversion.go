@@ -22,7 +22,7 @@ const (
 type ConversionPool struct {
 	conversions *cache.SingleFlight[string, struct{}] // by the name of the tar
 	failures    *cache.LRU[string, failedConversion]
-	lifetime    context.Context // of conversions, which outlive the requests
+	lifetime    context.Context // used for conversions, which outlive the requests
 	stop        context.CancelFunc
 }
 

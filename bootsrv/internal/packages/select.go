@@ -12,7 +12,7 @@ type packageFile struct {
 	name             string // empty for a tar, whose name has no fixed form
 	version, release string // release is that of an rpm
 	arch             string
-	rank             int // of the file's extension; 0 is preferred
+	rank             int // priority of the file's extension; 0 is preferred
 }
 
 // SelectBestFile returns the best file for name, or "". The result does not depend on the order of
