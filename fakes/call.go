@@ -126,11 +126,14 @@ func (c *Cluster) runWithFaults(ctx context.Context, call Call, apply func(*Call
 			return err
 		}
 	}
-	if err == nil && call.fault.loseReply {
+	if err != nil {
+		return err
+	}
+	if call.fault.loseReply {
 		return lifecycle.Wrap(lifecycle.Unknown.Errorf(
 			"the connection ended before the response came (injected fault)"), call.Host)
 	}
-	return err
+	return nil
 }
 
 func (c *Cluster) applyCallEffect(call *Call, effect func(*Call) error) error {
@@ -160,11 +163,13 @@ func (c *Cluster) applyCallEffect(call *Call, effect func(*Call) error) error {
 }
 
 func (c *Cluster) runAndRecordWrite(call *Call, effect func(*Call) error) error {
-	err := effect(call)
-	if err == nil && call.Writes {
+	if err := effect(call); err != nil {
+		return err
+	}
+	if call.Writes {
 		c.writeCalls = append(c.writeCalls, *call)
 	}
-	return err
+	return nil
 }
 
 // Intercept executes a call of a network server, with hooks and injected faults. The effect runs

@@ -13,7 +13,7 @@ import (
 const (
 	cephTarget      = "ceph.target"
 	cephConfig      = "/etc/ceph/ceph.conf"
-	cephKeyringPath = "/var/lib/ceph/" + memceph.FSID + "/%s/keyring" // of a daemon
+	cephKeyringPath = "/var/lib/ceph/" + memceph.FSID + "/%s/keyring" // %s is the daemon's name
 )
 
 // writeCephFiles writes Ceph's files on a new storage node.

@@ -41,7 +41,8 @@ func (c *Cluster) RegisterSecret(value string) {
 func (c *Cluster) RestrictWritesTo(names ...string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.confined, c.confinedTo = true, names
+	c.confined = true
+	c.confinedTo = names
 }
 
 // Check returns the violations so far, without duplicates. The checks that need a run's records use
@@ -120,7 +121,8 @@ func (c *Cluster) checkArmedNodeHasRun(m *Machine, runs []runRecords) {
 func (c *Cluster) SetStoresForChecks(journal journal.Journal, backups backup.Store) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.watchedJournal, c.watchedBackups = journal, backups
+	c.watchedJournal = journal
+	c.watchedBackups = backups
 }
 
 // wasChangedFromUnknownJournal reports whether a run has changed the machine, although the

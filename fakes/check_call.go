@@ -156,7 +156,8 @@ func (c *Cluster) checkAndTrackPowerCommand(m *Machine, call Call) {
 
 	switch call.Detail {
 	case "on", "off":
-		m.pendingPower, m.pendingPowerBy = power.State(call.Detail), call.By
+		m.pendingPower = power.State(call.Detail)
+		m.pendingPowerBy = call.By
 		return
 	}
 

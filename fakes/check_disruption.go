@@ -14,7 +14,7 @@ import (
 // disruptionTracker records who has taken a machine down, for I1 and I17.
 type disruptionTracker struct {
 	actor   string    // the last run whose command may take the machine down
-	actedAt time.Time // of that command
+	actedAt time.Time // time of that command
 	downBy  string    // the run that took the machine down, until the machine works again
 
 	bootEndedByCall string // ID of the last boot that a call has ended, rather than a fault
@@ -34,7 +34,8 @@ func (m *Machine) recordRestartCommand(call Call) {
 	isForeignCommand := call.Op == Exec && !strings.HasPrefix(call.Name, "ncn.")
 	mayRestart := call.Op == PowerSet || endsBoot(call) || isForeignCommand
 	if mayRestart && call.Writes && call.By.Run != "" {
-		m.disruption.actor, m.disruption.actedAt = call.By.Run, m.cluster.clock.Now()
+		m.disruption.actor = call.By.Run
+		m.disruption.actedAt = m.cluster.clock.Now()
 	}
 }
 

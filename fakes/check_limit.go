@@ -20,7 +20,8 @@ import (
 func (c clusterInternals) WatchDisruptions(limitOf func(lifecycle.Execution) int, pollInterval time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.limitOf, c.pollInterval = limitOf, pollInterval
+	c.limitOf = limitOf
+	c.pollInterval = pollInterval
 }
 
 // share records how a machine counts toward the limit of unavailable nodes.

@@ -91,32 +91,43 @@ func (m *Machine) findPermitFlaw(run string) string {
 	}
 
 	permit := permits[0]
-	stamp := m.files["/etc/cray/xname"]
-	if m.kubeadm != nil {
-		stamp = m.stampOrMachineID()
-	}
 	switch {
 	case permit.Run != plan:
 		return fmt.Sprintf("the newest permit is that of run %q", permit.Run)
 	case permit.Stage == "spent":
 		return "its permit is spent"
-	case stamp == nil, m.hardware != nil: // no system has started on these disks, or the cluster cannot see it
+	case m.installationStamp() == nil: // no system has started on these disks
+		return ""
+	case m.hardware != nil: // the cluster cannot see the installation
 		return ""
 	}
 
-	born := cmp.Or(stamp.BirthTime, stamp.ModTime)
-	installation := fmt.Sprintf("%d.%09d", born.Unix(), born.Nanosecond())
-	if m.kubeadm != nil {
-		born = m.kubeadm.erasedAt // consent covers an installation in progress
-		installation = m.kubeadmInstallationID()
-	}
-
+	installation, born := m.identifyInstallation()
 	hasConsent := permit.Unreachable && permit.AcceptedBy != "" && !born.After(permit.Time)
 	if permit.Installation != installation && !hasConsent {
 		return fmt.Sprintf("its permit names the installation %s, and the node has %s",
 			permit.Installation, installation)
 	}
 	return ""
+}
+
+// installationStamp returns the file that each installation creates, or nil if it is missing.
+func (m *Machine) installationStamp() *File {
+	if m.kubeadm != nil {
+		return m.stampOrMachineID()
+	}
+	return m.files["/etc/cray/xname"]
+}
+
+// identifyInstallation returns the ID by which permits name the machine's installation, and the
+// time at which it began. The machine must have an installationStamp.
+func (m *Machine) identifyInstallation() (id string, born time.Time) {
+	if m.kubeadm != nil {
+		return m.kubeadmInstallationID(), m.kubeadm.erasedAt // consent covers an installation in progress
+	}
+	stamp := m.installationStamp()
+	born = cmp.Or(stamp.BirthTime, stamp.ModTime)
+	return fmt.Sprintf("%d.%09d", born.Unix(), born.Nanosecond()), born
 }
 
 func (m *Machine) checkHasPermit(run, what string) {
@@ -146,7 +157,8 @@ func (m *Machine) checkPermitBeforeWrite(call Call) {
 
 	switch {
 	case call.Op == PowerSet, isRebootScript:
-		m.checkPermitBeforePowerChange(call, params)
+		m.checkPermitBeforePowerChange(run)
+		m.unpermittedBoot = m.describeUnpermittedBoot(call, params) // reported if the boot does erase
 	case call.Op == InstallerArm:
 		m.checkHasPermit(run, "arms")
 	case call.Op == InstallerAdmit:
@@ -159,11 +171,8 @@ func (m *Machine) checkPermitBeforeWrite(call Call) {
 	}
 }
 
-// checkPermitBeforePowerChange checks a power command or a reboot. If the next boot would erase the
-// machine without a permit, it leaves the violation for checkErasingBootHasPermit to report.
-func (m *Machine) checkPermitBeforePowerChange(call Call, bootParams string) {
-	m.unpermittedBoot = ""
-	run := call.By.Run
+// checkPermitBeforePowerChange checks that a run's permit is still valid, if the run has one.
+func (m *Machine) checkPermitBeforePowerChange(run string) {
 	if run == "" {
 		return
 	}
@@ -173,17 +182,28 @@ func (m *Machine) checkPermitBeforePowerChange(call Call, bootParams string) {
 	if slices.ContainsFunc(m.cluster.readPermits(m.node.Name), isOwn) {
 		m.checkHasPermit(run, "changes the power of")
 	}
+}
+
+// describeUnpermittedBoot returns the violation to report if the boot that call starts erases the
+// machine, or "" if there would be none.
+func (m *Machine) describeUnpermittedBoot(call Call, bootParams string) string {
+	run := call.By.Run
+	if run == "" {
+		return ""
+	}
 
 	turnsOff := call.Detail == string(power.ActionOff) || call.Detail == string(power.ActionSoftOff)
 	bootErases := m.isArmed() || resetsOverlay(bootParams)
 	if flaw := m.findPermitFlaw(run); flaw != "" && !turnsOff && bootErases {
-		m.unpermittedBoot = fmt.Sprintf("run %s starts a boot that erases %s, but %s", run, m.node.Name, flaw)
+		return fmt.Sprintf("run %s starts a boot that erases %s, but %s", run, m.node.Name, flaw)
 	}
+	return ""
 }
 
 // checkErasingBootHasPermit checks a boot that is about to install a new system.
 func (m *Machine) checkErasingBootHasPermit() {
-	if m.unpermittedBoot != "" && m.files != nil {
+	hasDataToLose := m.files != nil
+	if m.unpermittedBoot != "" && hasDataToLose {
 		m.cluster.addViolation("I21", "%s", m.unpermittedBoot)
 	}
 }

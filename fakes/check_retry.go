@@ -39,11 +39,11 @@ func (m *Machine) creditInstallation(wasArmed bool) {
 
 // checkNotErasedByRetry checks the first write that destroys the machine's system.
 func (m *Machine) checkNotErasedByRetry() {
-	first, now := m.installedBy, m.currentInstallAttempt()
-	isSameRequest := first.job != "" && first.job == now.job && first.specs == now.specs
-	if isSameRequest && first.run != now.run {
+	first, current := m.installedBy, m.currentInstallAttempt()
+	isSameRequest := first.job != "" && first.job == current.job && first.specs == current.specs
+	if isSameRequest && first.run != current.run {
 		m.cluster.addViolation("I23", "run %s erases the system that run %s of the same request has installed on %s",
-			now.run, first.run, m.node.Name)
+			current.run, first.run, m.node.Name)
 	}
 	m.installedBy = installAttempt{}
 }

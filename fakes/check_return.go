@@ -25,7 +25,8 @@ func (c *Cluster) noteWriteOfRun(call Call) {
 	if a.firstWrite.IsZero() {
 		a.firstWrite = call.Time
 	}
-	a.lastWrite, a.lastWriter = call.Time, call.By
+	a.lastWrite = call.Time
+	a.lastWriter = call.By
 	c.activity[call.By.Run] = a
 
 	if call.Op == PowerSet || endsBoot(call) {

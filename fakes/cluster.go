@@ -111,7 +111,7 @@ type Cluster struct {
 	kube               *kubemodel.Cluster
 	kubeadmVersion     string // kubernetesVersion in the ConfigMap kubeadm-config
 	etcd               *memetcd.Cluster
-	initialEtcdMembers []etcd.Member // of the masters, in the beginning
+	initialEtcdMembers []etcd.Member // the masters' members when the cluster was created
 	ceph               *memceph.Cluster
 	compute            *computemodel.Cluster
 	objects            map[string]storedObject
@@ -124,23 +124,23 @@ type Cluster struct {
 	refusedImages      map[string]bool                 // images that no registry has
 	cps                cpsState
 	iscsiTargets       []*Machine
-	unprojectedImages  int                     // of lunCount
+	unprojectedImages  int                     // out of lunCount
 	iscsiClients       map[string]*iscsiClient // by xname; nil without iSCSI
 	goss               gossState
 	kubeadm            kubeadmSite
 
 	unbootable     []string                        // paths in S3 of the images that do not boot
 	bootImages     map[string]string               // path in S3 -> name in IMS
-	configurations []string                        // of CFS
-	components     map[string]*cfsComponent        // of CFS, by xname
-	locks          map[string]*hsmLock             // of HSM, by xname of a BMC or node
-	bmcCredentials map[string]lifecycle.Credential // of BMCs, by xname
+	configurations []string                        // CFS configurations
+	components     map[string]*cfsComponent        // CFS components by xname
+	locks          map[string]*hsmLock             // HSM locks by xname of a BMC or node
+	bmcCredentials map[string]lifecycle.Credential // by xname
 
 	commands          map[string]CommandFunc
 	watchedJournal    journal.Journal // journal for the checks; by default the cluster's own
 	watchedBackups    backup.Store    // backup store for the checks; nil means the cluster's own
 	secrets           []string
-	runCache          map[string]runRecords // of the journal, by run
+	runCache          map[string]runRecords // journal records by run
 	confined          bool                  // only the nodes in confinedTo may be changed
 	confinedTo        []string
 	generationAtStart map[string]int         // run -> generation of its node when it first changed something

@@ -24,19 +24,19 @@ const (
 
 // cfsComponent is CFS's record of a node.
 type cfsComponent struct {
-	now, before csm.Component
-	changes     int
+	current, before csm.Component
+	changes         int
 }
 
-func (c *cfsComponent) setState(now csm.Component) {
-	c.before, c.now = c.now, now
+func (c *cfsComponent) setState(current csm.Component) {
+	c.before, c.current = c.current, current
 	c.changes++
 }
 
 // addCFSComponent adds a configured node to CFS.
 func (c *Cluster) addCFSComponent(m *Machine) {
 	c.components[m.node.XName] = &cfsComponent{
-		now: csm.Component{
+		current: csm.Component{
 			Status: csm.FullyConfigured, Enabled: true, Desired: firstConfiguration,
 		},
 	}
@@ -62,7 +62,7 @@ func (c cfsClient) Component(ctx context.Context, xname string) (csm.Component, 
 			return lifecycle.Wrap(lifecycle.NotFound.Errorf("Component %s could not be found", xname), host)
 		}
 
-		found = comp.now
+		found = comp.current
 		if call.fault.stale {
 			found = comp.before
 		}
@@ -91,8 +91,8 @@ func (c cfsClient) SetDesired(ctx context.Context, xname, name string, enabled b
 			return lifecycle.Wrap(lifecycle.NotFound.Errorf("Component %s could not be found", xname), host)
 		}
 
-		status := comp.now.Status
-		if name != comp.now.Desired || status == csm.FailedConfig { // the patch clears the error count
+		status := comp.current.Status
+		if name != comp.current.Desired || status == csm.FailedConfig { // the patch clears the error count
 			status = csm.Configuring
 		}
 		comp.setState(csm.Component{Status: status, Desired: name, Enabled: enabled})
@@ -111,17 +111,17 @@ func (c *Cluster) AddCFSConfiguration(name string) {
 }
 
 // SetCFSComponent sets or adds a node's component, until the next boot of the node.
-func (c *Cluster) SetCFSComponent(xname string, now csm.Component) {
+func (c *Cluster) SetCFSComponent(xname string, current csm.Component) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.clock.RunDueTimers()
 
 	comp := c.components[xname]
 	if comp == nil {
-		comp = &cfsComponent{now: now}
+		comp = &cfsComponent{current: current}
 		c.components[xname] = comp
 	}
-	comp.setState(now)
+	comp.setState(current)
 }
 
 // nodeNameOfXName returns the name of the node with that xname, or "".
@@ -149,11 +149,11 @@ func (m *Machine) startStateReporter() {
 				return
 			}
 
-			now := csm.Component{Status: csm.Configuring, Enabled: true, Desired: comp.now.Desired}
-			if now.Desired == "" {
-				now.Status = csm.Unconfigured
+			current := csm.Component{Status: csm.Configuring, Enabled: true, Desired: comp.current.Desired}
+			if current.Desired == "" {
+				current.Status = csm.Unconfigured
 			}
-			comp.setState(now)
+			comp.setState(current)
 			m.startCFSSession()
 		})
 	})
@@ -163,7 +163,7 @@ func (m *Machine) startStateReporter() {
 func (m *Machine) startCFSSession() {
 	comp := m.cluster.components[m.node.XName]
 	boot := m.boots
-	if !comp.now.Enabled || comp.now.Status != csm.Configuring {
+	if !comp.current.Enabled || comp.current.Status != csm.Configuring {
 		return
 	}
 
@@ -171,7 +171,7 @@ func (m *Machine) startCFSSession() {
 	m.cluster.clock.ScheduleAfter(m.cluster.clock.ScaleByPace(configureTime), func() {
 		if boot == m.boots && changes == comp.changes {
 			m.configureDVSAndISCSI()
-			comp.setState(csm.Component{Status: csm.FullyConfigured, Enabled: true, Desired: comp.now.Desired})
+			comp.setState(csm.Component{Status: csm.FullyConfigured, Enabled: true, Desired: comp.current.Desired})
 		}
 	})
 }

@@ -39,7 +39,8 @@ func (c clusterInternals) ReserveBMC(name, by, why string, life time.Duration) (
 	c.changeHSMLock(name, func(l *hsmLock) {
 		l.Reserved = true
 		l.By, l.Reason = by, why
-		l.Since, l.Until = c.clock.Now(), time.Time{}
+		l.Since = c.clock.Now()
+		l.Until = time.Time{}
 		if life > 0 {
 			l.Until = l.Since.Add(life)
 		}
@@ -209,7 +210,9 @@ func mergeLocks(xnames []string, all map[string]power.Lock) power.Lock {
 			lock.Disabled = lock.Disabled || l.Disabled
 			lock.By, lock.Reason = l.By, l.Reason
 			if l.Reserved {
-				lock.Reserved, lock.Since, lock.Until = true, l.Since, l.Until
+				lock.Reserved = true
+				lock.Since = l.Since
+				lock.Until = l.Until
 			}
 		}
 	}

@@ -21,7 +21,7 @@ const logoutRecord = "/run/ncn-iscsi-"
 type iscsiClient struct {
 	cluster *Cluster
 	system  *Machine // has only files and services
-	boots   int      // of the compute node, when its sessions were made
+	boots   int      // the compute node's boot count when its sessions were made
 	hangs   bool
 
 	sessions []*iscsiSession
@@ -31,7 +31,7 @@ type iscsiClient struct {
 type iscsiSession struct {
 	id         int
 	target     *Machine
-	generation int      // of the target, at the login
+	generation int      // the target's generation at login
 	images     []string // by LUN
 }
 

@@ -101,9 +101,9 @@ func (c *Cluster) nodeOfEtcdMember(match func(etcd.Member) bool) string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	now := c.etcd.PeekMembers()
-	if i := slices.IndexFunc(now, match); i >= 0 {
-		match = func(m etcd.Member) bool { return m.Peer == now[i].Peer }
+	members := c.etcd.PeekMembers()
+	if i := slices.IndexFunc(members, match); i >= 0 {
+		match = func(m etcd.Member) bool { return m.Peer == members[i].Peer }
 	}
 	if i := slices.IndexFunc(c.initialEtcdMembers, match); i >= 0 {
 		return c.initialEtcdMembers[i].Name

@@ -58,17 +58,26 @@ func newTarHeader(name string, f *File) (h *tar.Header, letter rune) {
 
 	switch {
 	case f.Mode.IsDir():
-		h.Typeflag, h.Name, letter = tar.TypeDir, h.Name+"/", 'd'
+		h.Typeflag = tar.TypeDir
+		h.Name += "/"
+		letter = 'd'
 	case f.Mode&fs.ModeSymlink != 0:
-		h.Typeflag, h.Linkname, letter = tar.TypeSymlink, f.Link, 'l'
+		h.Typeflag = tar.TypeSymlink
+		h.Linkname = f.Link
+		letter = 'l'
 	case f.Mode&fs.ModeNamedPipe != 0:
-		h.Typeflag, letter = tar.TypeFifo, 'p'
+		h.Typeflag = tar.TypeFifo
+		letter = 'p'
 	case f.Mode&fs.ModeCharDevice != 0:
-		h.Typeflag, letter = tar.TypeChar, 'c'
+		h.Typeflag = tar.TypeChar
+		letter = 'c'
 	case f.Mode&fs.ModeDevice != 0:
-		h.Typeflag, letter = tar.TypeBlock, 'b'
+		h.Typeflag = tar.TypeBlock
+		letter = 'b'
 	default:
-		h.Typeflag, h.Size, letter = tar.TypeReg, int64(len(f.Data)), '-'
+		h.Typeflag = tar.TypeReg
+		h.Size = int64(len(f.Data))
+		letter = '-'
 	}
 	return h, letter
 }
@@ -160,7 +169,8 @@ func readTarEntry(h *tar.Header, content io.Reader) (f *File, err error) {
 	case tar.TypeDir:
 		f.Mode |= fs.ModeDir
 	case tar.TypeSymlink:
-		f.Mode, f.Link = fs.ModeSymlink|0o777, h.Linkname
+		f.Mode = fs.ModeSymlink | 0o777
+		f.Link = h.Linkname
 	case tar.TypeFifo:
 		f.Mode |= fs.ModeNamedPipe
 	default:

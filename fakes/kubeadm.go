@@ -38,7 +38,7 @@ const (
 // kubeadmSite is what a kubeadm site has in place of the services of CSM.
 type kubeadmSite struct {
 	server    http.Handler       // the boot server; nil if there is none
-	installer *netboot.Installer // of the last call of Cluster.Netboot
+	installer *netboot.Installer // from the last call of Cluster.Netboot
 	joins     kubeadmState
 }
 

@@ -130,8 +130,8 @@ type ipxeScript struct {
 	machine  *Machine
 	giveUp   func()
 	settings map[string]string
-	address  string // of the script
-	params   string // of the kernel
+	address  string // where the script is
+	params   string // kernel parameters
 }
 
 func (s *ipxeScript) chain(address string) {

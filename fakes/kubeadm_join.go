@@ -26,14 +26,14 @@ const (
 	kubeletConf  = "/etc/kubernetes/kubelet.conf"
 	etcdManifest = "/etc/kubernetes/manifests/etcd.yaml"
 
-	controlPlaneHost = "10.77.0.2" // of a load balancer
+	controlPlaneHost = "10.77.0.2" // address of a load balancer
 	tokenLifetime    = 30 * time.Minute
 )
 
 // kubeadmState has the Secrets of kubeadm in the cluster.
 type kubeadmState struct {
 	tokens         map[string]joinToken
-	certificateKey string // of the Secret kubeadm-certs; "" if there is none
+	certificateKey string // decrypts the Secret kubeadm-certs; "" if there is none
 	serial         int
 }
 

@@ -22,13 +22,13 @@ const machineIDFile = "/etc/machine-id"
 // kubeadmMachine is what a machine of a kubeadm site has in place of CSM.
 type kubeadmMachine struct {
 	system         kubeadmSystem
-	installerFault InstallerFault   // of the next installer that boots
-	buildFlag      *ncn.ImageRef    // see Cluster.SetBuildFlag
-	buildFailure   string           // see Cluster.BuildFailure
+	installerFault InstallerFault   // affects the next installer that boots
+	buildFlag      *ncn.ImageRef    // the image that Cluster.SetBuildFlag has armed, or nil
+	buildFailure   string           // why the last such installation failed
 	armedBy        string           // the run that has armed the machine last, if known
-	order          ncn.InstallOrder // of that run, if it has used Cluster.Netboot
+	order          ncn.InstallOrder // that run's order, if it has used Cluster.Netboot
 	erasedAt       time.Time        // when the last installation began
-	wakeGuard      func()           // of a guard that has slowed down, or nil
+	wakeGuard      func()           // wakes a guard that has slowed down; may be nil
 
 	// unmounted has the files of file systems, by UUID and by the path below the mount point.
 	unmounted map[string]map[string]*File
@@ -43,7 +43,7 @@ type kubeadmSystem struct {
 
 	joinStage     string       // as join.sh records it
 	joiningBoot   string       // the boot in which kubeadm is running, or ""
-	kubeletTaints []kube.Taint // of --register-with-taints
+	kubeletTaints []kube.Taint // from --register-with-taints
 }
 
 func (c *Cluster) addKubeadmMachine(n lifecycle.Node) {
@@ -91,7 +91,8 @@ func (m *Machine) installKubeadmSystem(targets []*blockdev.Device, image ncn.Ima
 		_ = m.cluster.etcd.Erase(m.node.Name)
 	}
 
-	m.files, m.changed = map[string]*File{}, map[*File]time.Time{}
+	m.files = map[string]*File{}
+	m.changed = map[*File]time.Time{}
 	machineID := strings.ReplaceAll(stableid.UUID("machine-id", m.node.Name, m.generation), "-", "")
 	m.putFile(machineIDFile, machineID+"\n", 0o444)
 	m.putFile("/etc/hostname", m.node.Name+"\n", 0o644)

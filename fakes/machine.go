@@ -28,7 +28,7 @@ type Machine struct {
 	boots         int
 	bootID        string
 	installedBy   installAttempt
-	generation    int    // of the operating system: grows with each installation
+	generation    int    // grows with each installation of the operating system
 	key           string // public host key in authorized_keys form; "" until its first use
 	keyGeneration int    // generation of key
 	image         string // metal.server of the last boot
@@ -39,7 +39,7 @@ type Machine struct {
 	files         map[string]*File
 	cephFiles     map[string]*File    // on volumes that have outlasted an installation, until the new system starts
 	changed       map[*File]time.Time // ctime of the files for which it differs from ModTime
-	images        map[string]bool     // of containers
+	images        map[string]bool     // container images
 	packages      map[string]string   // installed packages: name -> NEVRA
 	rpmLocks      int                 // number of holders of the package database's lock
 	devices       disks.Set
@@ -51,7 +51,7 @@ type Machine struct {
 
 	runningCommands []*Call // whose CommandFunc has not returned yet
 
-	drainPolicy *kube.Policy // of the last drain, until the uncordon
+	drainPolicy *kube.Policy // the last drain's policy, kept until the uncordon
 
 	disruption   disruptionTracker
 	verification verification
@@ -63,7 +63,7 @@ type Machine struct {
 	servesDVS       bool
 	iscsiPortal     string // address of the iSCSI target; "" if the machine is none
 	downSince       time.Time
-	neededKeys      string // of encryption: those that the master had before its reinstallation
+	neededKeys      string // the encryption keys that the master had before its reinstallation
 	loadedKeys      string // those that its API server has loaded
 
 	kubeadm  *kubeadmMachine // nil at a site with CSM

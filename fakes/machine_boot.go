@@ -237,7 +237,8 @@ func (m *Machine) startOS(params string) {
 
 // initNewSystem writes the files of a system that starts for the first time.
 func (m *Machine) initNewSystem() {
-	m.files, m.changed = map[string]*File{}, map[*File]time.Time{}
+	m.files = map[string]*File{}
+	m.changed = map[*File]time.Time{}
 	m.putFile("/etc/cray/xname", m.xname+"\n", 0o644)
 	m.putFile("/etc/hostname", m.node.Name+"\n", 0o644)
 	maps.Copy(m.files, m.cephFiles)

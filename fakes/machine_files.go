@@ -279,7 +279,8 @@ func (m machineInternals) CreateFile(name string, mode fs.FileMode, truncate boo
 	case !ok:
 		m.files[name] = &File{Mode: mode.Perm(), ModTime: m.cluster.clock.Now()}
 	case truncate:
-		f.Data, f.ModTime = nil, m.cluster.clock.Now()
+		f.Data = nil
+		f.ModTime = m.cluster.clock.Now()
 	}
 	return nil
 }

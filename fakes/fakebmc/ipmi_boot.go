@@ -15,9 +15,9 @@ const (
 	paramAck   = 4
 	paramFlags = 5
 
-	dontClearOnTimeout = 0x08 // of parameter 3
+	dontClearOnTimeout = 0x08 // a bit in parameter 3
 	flagsLen           = 5
-	flagValid          = 0x80 // of the first byte of parameter 5
+	flagValid          = 0x80 // a bit in the first byte of parameter 5
 	flagPersistent     = 0x40
 	flagEFI            = 0x20
 )
@@ -49,7 +49,8 @@ func (s *Server) handleSetBootOption(ctx context.Context, e *Event, req []byte) 
 	if len(req) < 1 {
 		return nil, types.CodeRequestDataTruncated
 	}
-	e.Param, e.Data = int(req[0]&0x7f), bytes.Clone(req[1:])
+	e.Param = int(req[0] & 0x7f)
+	e.Data = bytes.Clone(req[1:])
 	if len(e.Data) == 0 {
 		return nil, nil // only the lock bit, which is not kept
 	}

@@ -18,7 +18,7 @@ const (
 	rmcpPlus     = 0x06
 	payloadType  = 0x3f // mask; the two bits above it say encrypted and authenticated
 	openRequest  = 0x10
-	openLen      = 32 // of the data of an Open Session Request
+	openLen      = 32 // length of the data of an Open Session Request
 	rakpStatus   = 1  // offset in the data of RAKP messages
 	rakpMessage3 = 0x14
 	rakpMessage4 = 0x15

@@ -49,10 +49,13 @@ func (s *server) handleBootScript(w http.ResponseWriter, r *http.Request) {
 		req.resolveComponent(view)
 		var booting bool
 		script, booting, err = s.selectBootScript(view, req)
-		if err == nil && booting {
+		if err != nil {
+			return err
+		}
+		if booting {
 			view.RecordFetch(req.comp.ID, "bootscript")
 		}
-		return err
+		return nil
 	})
 
 	switch bssErr := asBSSError(err); {

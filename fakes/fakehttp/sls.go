@@ -70,7 +70,8 @@ func parseSLSHardware(text []byte) ([]membss.SLSHardware, error) {
 }
 
 func withLastUpdated(h membss.SLSHardware, now time.Time) membss.SLSHardware {
-	h.LastUpdated, h.LastUpdatedTime = now.Unix(), now.UTC().Round(time.Microsecond).String()
+	h.LastUpdated = now.Unix()
+	h.LastUpdatedTime = now.UTC().Round(time.Microsecond).String()
 	return h
 }
 

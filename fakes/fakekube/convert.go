@@ -44,7 +44,8 @@ func toAPIObjectMeta(m kube.Meta, grace time.Duration) metav1.ObjectMeta {
 	if !m.Deleting.IsZero() {
 		end := metav1.NewTime(m.Deleting.Add(grace))
 		seconds := int64(grace / time.Second)
-		meta.DeletionTimestamp, meta.DeletionGracePeriodSeconds = &end, &seconds
+		meta.DeletionTimestamp = &end
+		meta.DeletionGracePeriodSeconds = &seconds
 	}
 	return meta
 }

@@ -18,7 +18,7 @@ const cacheBytes = 16 << 20
 // watches and lists.
 type codec struct {
 	limit     int
-	nodeAddrs map[string]string // see Config.NodeAddrs
+	nodeAddrs map[string]string // InternalIP by node name
 
 	mu                sync.Mutex
 	size              int // bytes in current

@@ -200,7 +200,7 @@ func objectsAfter(objects []kubemodel.AnyObject, key sortKey) []kubemodel.AnyObj
 
 // continueToken marks the end of a chunk. Clients receive it as the opaque continue token.
 type continueToken struct {
-	version int64 // of the list; -1 continues with the current list
+	version int64 // resourceVersion of the list; -1 continues with the current list
 	key     sortKey
 }
 

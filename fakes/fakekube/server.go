@@ -119,7 +119,8 @@ func (h *Handler) routeRequest(w http.ResponseWriter, req *request) {
 		writeStatusError(w, apierrors.NewRequestEntityTooLargeError("limit is 3145728"))
 		return
 	}
-	req.body, req.event.Body = body, string(body)
+	req.body = body
+	req.event.Body = string(body)
 
 	if h.serveHealthAndVersion(w, req) {
 		return
@@ -151,7 +152,8 @@ func (h *Handler) serveResource(w http.ResponseWriter, req *request) error {
 		http.Error(w, "404 page not found", http.StatusNotFound)
 		return nil
 	}
-	req.event.Verb, req.event.Resource = req.verb, req.qualifiedResource()
+	req.event.Verb = req.verb
+	req.event.Resource = req.qualifiedResource()
 
 	if h.cfg.Allow != nil && !h.cfg.Allow(req.verb, req.kind.Group, req.kind.Resource, req.subresource, req.namespace) {
 		return forbiddenError(req, userName)

@@ -146,7 +146,7 @@ type watchStream struct {
 
 	mu      sync.Mutex
 	w       http.ResponseWriter
-	version int64 // of the last sent change
+	version int64 // resourceVersion of the last sent change
 	table   bool  // the column definitions were sent
 }
 
@@ -172,21 +172,21 @@ func (s *watchStream) sendInitialEvents(from watchStart) error {
 // sendChange sends a change if it concerns the selection. Objects that begin to match are sent as
 // ADDED, and those that no longer match as DELETED.
 func (s *watchStream) sendChange(c kubemodel.Change) error {
-	before, now := s.selector.matchesObject(c.Old), s.selector.matchesObject(c.New)
+	wasSelected, isSelected := s.selector.matchesObject(c.Old), s.selector.matchesObject(c.New)
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
 	s.version = c.Version
-	if !before && !now {
+	if !wasSelected && !isSelected {
 		return nil
 	}
 
 	var err error
 	switch {
-	case !before:
+	case !wasSelected:
 		err = s.writeObjectEvent("ADDED", *c.New)
-	case now:
+	case isSelected:
 		err = s.writeObjectEvent("MODIFIED", *c.New)
 	default:
 		err = s.writeObjectEvent("DELETED", withResourceVersion(*c.Old, c.Version))

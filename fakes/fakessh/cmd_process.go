@@ -19,7 +19,8 @@ func runSetsid(inv *invocation) int {
 		return inv.failUnsupportedArgs()
 	}
 	inner := *inv
-	inner.name, inner.args = "sh", inv.args[1:]
+	inner.name = "sh"
+	inner.args = inv.args[1:]
 	return runSh(&inner)
 }
 

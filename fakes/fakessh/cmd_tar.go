@@ -84,11 +84,14 @@ func writeTarMember(w *tar.Writer, name string, f fakes.File) error {
 	}
 	switch {
 	case f.Mode.IsDir():
-		h.Typeflag, h.Name = tar.TypeDir, h.Name+"/"
+		h.Typeflag = tar.TypeDir
+		h.Name += "/"
 	case f.Mode&fs.ModeSymlink != 0:
-		h.Typeflag, h.Linkname = tar.TypeSymlink, f.Link
+		h.Typeflag = tar.TypeSymlink
+		h.Linkname = f.Link
 	default:
-		h.Typeflag, h.Size = tar.TypeReg, int64(len(f.Data))
+		h.Typeflag = tar.TypeReg
+		h.Size = int64(len(f.Data))
 	}
 
 	if err := w.WriteHeader(h); err != nil {
@@ -151,7 +154,8 @@ func (inv *invocation) extractTarMember(r io.Reader, h *tar.Header, status *int)
 	switch h.Typeflag {
 	case tar.TypeDir:
 	case tar.TypeSymlink:
-		f.Mode, f.Link = fs.ModeSymlink|0o777, h.Linkname
+		f.Mode = fs.ModeSymlink | 0o777
+		f.Link = h.Linkname
 	case tar.TypeReg:
 		data, err := io.ReadAll(r)
 		if err != nil {

@@ -46,8 +46,11 @@ func (c *conn) handleExec(ch ssh.Channel, req *ssh.Request, text string) {
 
 	status, isCut := exec.runWithFaults(event.Name, text)
 
-	event.Type, event.Status = Exit, status
-	event.In, event.Out, event.Err = exec.in.Load(), exec.out.Load(), exec.err.Load()
+	event.Type = Exit
+	event.Status = status
+	event.In = exec.in.Load()
+	event.Out = exec.out.Load()
+	event.Err = exec.err.Load()
 	c.server.reportEvent(event)
 
 	switch {

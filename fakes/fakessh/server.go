@@ -38,7 +38,7 @@ type Config struct {
 
 const (
 	maxSessions   = 10                    // per connection, as in OpenSSH
-	maxSleep      = 5 * time.Millisecond  // of the command sleep
+	maxSleep      = 5 * time.Millisecond  // limits the sleep command
 	timerInterval = 10 * time.Millisecond // between two runs of the cluster's timers
 )
 
