@@ -16,7 +16,7 @@ import (
 // Unlike singleflight.Group, a SingleFlight keeps no memory for callers that have given up. That
 // matters in a boot server, which anyone can call, and whose reads from NFS may hang forever.
 type SingleFlight[K comparable, V any] struct {
-	Limit int // of running fetches; 0 means no limit
+	Limit int // maximum number of running fetches; 0 means no limit
 
 	mu      sync.Mutex
 	flights map[K]*flight[V]

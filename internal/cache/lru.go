@@ -17,7 +17,7 @@ type LRU[K comparable, V any] struct {
 
 	mu    sync.RWMutex
 	items map[K]*item[K, V]
-	queue *list.List // of *item, the oldest in front
+	queue *list.List // holds *item values, oldest first
 	bytes int64
 }
 

@@ -122,7 +122,8 @@ func (t *timeout) restart() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	now := time.Now()
-	t.end, t.pausedAt = now.Add(t.limit), now
+	t.end = now.Add(t.limit)
+	t.pausedAt = now
 	if t.transfers == 0 && t.err == nil {
 		t.timer.Reset(t.limit)
 	}
@@ -132,7 +133,8 @@ func (t *timeout) finish(err error) {
 	t.mu.Lock()
 	callbacks := t.callbacks
 	if t.err == nil {
-		t.err, t.callbacks = err, nil
+		t.err = err
+		t.callbacks = nil
 		close(t.done)
 	}
 	t.mu.Unlock()

@@ -20,10 +20,14 @@ const callTimeout = 30 * time.Second // so that a server that hangs does not use
 // Errors: NotFound if the node has no heartbeat, and those of the API.
 func LastHeartbeat(ctx context.Context, api kube.Objects, node string) (time.Time, error) {
 	renewed, err := readRenewTime(ctx, api, node)
-	if err == nil && renewed.IsZero() {
-		err = lifecycle.NotFound.Errorf("the node's Lease was never renewed: check its kubelet")
+	if err != nil {
+		return renewed, lifecycle.Wrap(err, node)
 	}
-	return renewed, lifecycle.Wrap(err, node)
+	if renewed.IsZero() {
+		err := lifecycle.NotFound.Errorf("the node's Lease was never renewed: check its kubelet")
+		return renewed, lifecycle.Wrap(err, node)
+	}
+	return renewed, nil
 }
 
 func readRenewTime(ctx context.Context, api kube.Objects, node string) (time.Time, error) {

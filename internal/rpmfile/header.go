@@ -87,10 +87,13 @@ func readVerifiedHeader(r io.Reader, limit int64, signature Header) (Header, err
 	}
 
 	h, err := readHeaderSection(io.TeeReader(r, sum), limit)
-	if err == nil && !strings.EqualFold(hex.EncodeToString(sum.Sum(nil)), want[0]) {
-		err = errors.New("its header is damaged: it differs from its digest")
+	if err != nil {
+		return h, err
 	}
-	return h, err
+	if !strings.EqualFold(hex.EncodeToString(sum.Sum(nil)), want[0]) {
+		return h, errors.New("its header is damaged: it differs from its digest")
+	}
+	return h, nil
 }
 
 func readHeaderSection(r io.Reader, limit int64) (Header, error) {

@@ -36,7 +36,7 @@ type Config struct {
 	PathStyle, PlainHTTP            bool
 	Credentials                     lifecycle.Credentials
 	HTTP                            *http.Client
-	Timeout                         time.Duration // of a request without progress
+	Timeout                         time.Duration // how long a request may make no progress
 	Attempts                        int
 	MaxBackoff                      time.Duration
 }

@@ -203,7 +203,8 @@ func parseServerError(err error, secrets []string) *ServerError {
 	response := &ServerError{Status: resp.HTTPStatusCode()}
 	var api smithy.APIError
 	if errors.As(err, &api) {
-		response.Code, response.Message = clean(api.ErrorCode(), 80), clean(api.ErrorMessage(), 300)
+		response.Code = clean(api.ErrorCode(), 80)
+		response.Message = clean(api.ErrorMessage(), 300)
 	}
 	var request *awshttp.ResponseError
 	if errors.As(err, &request) {

@@ -166,7 +166,8 @@ func (a *Admin) KillAndRestartSlurmctld(away time.Duration) {
 				case n.up && n.fault != memcompute.NeverRegisters:
 					n.registerWithSlurm()
 				default: // slurmctld 22.05.8 shows BootTime=None until a node has registered again
-					s.unknown, s.booted = false, time.Time{}
+					s.unknown = false
+					s.booted = time.Time{}
 					n.scheduleNotResponding()
 				}
 			})

@@ -147,7 +147,8 @@ func (st Store) DisableBootComponent(ctx context.Context, xname, why string) err
 		if n == nil {
 			return c.unknownNodeError(xname)
 		}
-		n.bos.Enabled, n.bos.Error = false, why
+		n.bos.Enabled = false
+		n.bos.Error = why
 		return nil
 	})
 }

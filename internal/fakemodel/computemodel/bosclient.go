@@ -112,7 +112,8 @@ func (c bosClient) Cancel(ctx context.Context, id string, xnames []string) error
 				delete(c.cluster.sessions, session.Name)
 			}
 			if n := c.cluster.byXName[xname]; n != nil && n.bos.Enabled && strings.HasPrefix(n.bos.Session, id+"-") {
-				n.bos.Enabled, n.bos.Error = false, "the reboot was withdrawn"
+				n.bos.Enabled = false
+				n.bos.Error = "the reboot was withdrawn"
 			}
 		}
 		return nil

@@ -184,7 +184,8 @@ func (n *computeNode) turnOff() {
 
 // finishBoot completes a boot.
 func (n *computeNode) finishBoot(since time.Time) {
-	n.up, n.since = true, since.Truncate(time.Second)
+	n.up = true
+	n.since = since.Truncate(time.Second)
 	n.boots++
 	n.generation++
 	if n.fault != memcompute.NeverRegisters {

@@ -87,7 +87,8 @@ func (n *computeNode) powerOn() {
 			if n.generation != generation || !n.booting {
 				return
 			}
-			n.booting, n.image = false, entry.Kernel
+			n.booting = false
+			n.image = entry.Kernel
 			n.finishBoot(kernelStart)
 		})
 	})

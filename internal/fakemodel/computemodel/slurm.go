@@ -79,7 +79,8 @@ func (n *computeNode) scheduleNotResponding() {
 
 	n.cluster.schedulePaced(slurmNoResponseDelay, ifStillUnreachable(func() { n.slurm.notResponding = true }))
 	n.cluster.schedulePaced(slurmTimeout, ifStillUnreachable(func() {
-		n.slurm.notResponding, n.slurm.down = true, true
+		n.slurm.notResponding = true
+		n.slurm.down = true
 		n.slurm.job = "" // set_node_down_ptr in src/slurmctld/node_mgr.c
 		if n.slurm.reason == "" {
 			n.slurm.reason = n.cluster.reasonWithUserAndTime("Not responding")
@@ -114,7 +115,8 @@ func (n *computeNode) registerAfterBoot() {
 		s.down = false
 	case s.power == poweringUp:
 	case s.reason == "" || strings.HasPrefix(s.reason, "Not responding"):
-		s.down, s.reason = true, n.cluster.reasonWithUserAndTime("Node unexpectedly rebooted")
+		s.down = true
+		s.reason = n.cluster.reasonWithUserAndTime("Node unexpectedly rebooted")
 	default:
 		s.down = true
 	}
@@ -200,7 +202,8 @@ func (n *computeNode) applyScontrolUpdate(state, reason string) string {
 			return "You must specify a reason when DOWNING or DRAINING a node. Request denied"
 		}
 		if state == "DOWN" {
-			s.down, s.reason = true, n.cluster.reasonWithUserAndTime(reason)
+			s.down = true
+			s.reason = n.cluster.reasonWithUserAndTime(reason)
 			s.job = ""
 			return ""
 		}

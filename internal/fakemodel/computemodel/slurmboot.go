@@ -29,7 +29,8 @@ func (a *Admin) Suspend(xname string) {
 
 		n.booting = false
 		n.shutDownAndKillJob()
-		s.power, s.notResponding = poweredDown, false
+		s.power = poweredDown
+		s.notResponding = false
 		s.pings++ // slurmctld does not ping the node
 	})
 }
@@ -48,7 +49,8 @@ func (n *computeNode) powerUpBySlurm() {
 		return
 	}
 
-	s.power, s.notResponding = poweringUp, true
+	s.power = poweringUp
+	s.notResponding = true
 	n.setDrainState(s.drained, "")
 	if !n.booting {
 		n.powerOn()
@@ -57,7 +59,8 @@ func (n *computeNode) powerUpBySlurm() {
 	generation := n.generation
 	n.cluster.env.ScheduleAfter(n.cluster.resumeTimeout(), func() {
 		if n.generation == generation && s.power == poweringUp {
-			s.power, s.down = poweredDown, true
+			s.power = poweredDown
+			s.down = true
 			reason := n.cluster.reasonWithUserAndTime("ResumeTimeout reached")
 			n.setDrainState(strings.TrimPrefix(s.drained, "DRAIN"), reason)
 		}
@@ -77,7 +80,8 @@ func (a *Admin) ScontrolReboot(ctx context.Context, xname, _ string) error {
 			return ""
 		}
 
-		s.down, s.rebootIssued = true, true
+		s.down = true
+		s.rebootIssued = true
 		n.appendRebootNote("reboot issued")
 		if n.up && n.fault != memcompute.IgnoresReboot {
 			n.shutDownAndKillJob()

@@ -45,9 +45,11 @@ func (s *Set) Mount(source, at, kind, options string) error {
 	s.walkDevices(func(d *blockdev.Device) {
 		switch {
 		case kind == "overlay" && d.Mount != "" && isPathUnder(d.Mount, upper):
-			d.Overlay, found = at, true
+			d.Overlay = at
+			found = true
 		case kind != "overlay" && d.Name == source:
-			d.Mount, found = at, true
+			d.Mount = at
+			found = true
 		}
 	})
 
@@ -163,7 +165,9 @@ func (s *Set) Eject(name string) error {
 	if d == nil || d.Tran != "usb" {
 		return commandErrorf("eject: unable to eject")
 	}
-	d.Size, d.Signature, d.Children = 0, "", nil
+	d.Size = 0
+	d.Signature = ""
+	d.Children = nil
 	return nil
 }
 

@@ -36,7 +36,8 @@ func format(d *blockdev.Device, fs blockdev.Device) {
 	if strings.HasPrefix(d.Name, "/dev/nvme") {
 		fs.Name = d.Name + "p1"
 	}
-	d.Signature, d.Children = "gpt", []*blockdev.Device{&fs}
+	d.Signature = "gpt"
+	d.Children = []*blockdev.Device{&fs}
 }
 
 // HasData reports whether the disk has the data file system of a kubeadm machine.
@@ -58,7 +59,8 @@ func (s *Set) InstallRoot(disks []*blockdev.Device, uuid string) {
 	for number := 127; root.Name == "" || s.FindDevice(root.Name) != nil; number-- { // as mdadm does
 		root.Name = fmt.Sprint("/dev/md", number)
 	}
-	root.Type, root.Size = "raid1", disks[0].Size
+	root.Type = "raid1"
+	root.Size = disks[0].Size
 	for _, d := range disks {
 		format(d, blockdev.Device{
 			Signature: "linux_raid_member", Owner: "any:root", Children: []*blockdev.Device{&root},

@@ -149,7 +149,8 @@ func logicalVolumesForRole(role lifecycle.Role) []*blockdev.Device {
 func (s *Set) CreateMissingLogicalVolumes(role lifecycle.Role) {
 	s.walkDevices(func(d *blockdev.Device) {
 		if d.Name == "/dev/md127" && len(d.Children) == 0 {
-			d.Signature, d.Owner = "LVM2_member", "metalvg0"
+			d.Signature = "LVM2_member"
+			d.Owner = "metalvg0"
 			d.Children = logicalVolumesForRole(role)
 		}
 	})
@@ -188,7 +189,8 @@ func layOutEtcdDisk(disk *blockdev.Device) {
 		Children: []*blockdev.Device{volume},
 	}
 
-	disk.Signature, disk.Label = "crypto_LUKS", "ETCDLVM"
+	disk.Signature = "crypto_LUKS"
+	disk.Label = "ETCDLVM"
 	disk.Children = []*blockdev.Device{decrypted}
 }
 

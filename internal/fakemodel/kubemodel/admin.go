@@ -118,7 +118,8 @@ func (a Admin) SetObject(o kube.Object) (err error) {
 		}
 
 		old := it.rec.objectMeta()
-		m.UID, m.Created = old.UID, old.Created
+		m.UID = old.UID
+		m.Created = old.Created
 		rec.Group, rec.Version, rec.Resource = it.rec.Group, it.rec.Version, it.rec.Resource
 		c.storeNewVersion(it, rec)
 	})
@@ -196,8 +197,10 @@ func (a Admin) RemoveNode(name string) {
 func (a Admin) ChangePod(p kube.PodRef, change func(*kube.Pod)) {
 	a.withPod(p, func(c *Cluster, it *item) {
 		c.updatePod(it, func(p *kube.Pod) {
-			p.Labels, p.Annotations = maps.Clone(p.Labels), maps.Clone(p.Annotations)
-			p.Conditions, p.Containers = slices.Clone(p.Conditions), slices.Clone(p.Containers)
+			p.Labels = maps.Clone(p.Labels)
+			p.Annotations = maps.Clone(p.Annotations)
+			p.Conditions = slices.Clone(p.Conditions)
+			p.Containers = slices.Clone(p.Containers)
 			change(p)
 		})
 	})

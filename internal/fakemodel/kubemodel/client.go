@@ -56,7 +56,8 @@ func (c client) PatchNode(ctx context.Context, name string, p kube.NodePatch) (k
 
 	return c.store.updateNode(ctx, name, p.Version, manager, describePatch(p), func(n *kube.Node) error {
 		if p.Unschedulable != nil {
-			n.Unschedulable, n.CordonManager = *p.Unschedulable, ""
+			n.Unschedulable = *p.Unschedulable
+			n.CordonManager = ""
 			if n.Unschedulable {
 				n.CordonManager = kube.FieldManager
 			}
@@ -232,11 +233,14 @@ func (c client) Objects(ctx context.Context, q kube.ObjectQuery) ([]kube.Object,
 			objects = append(objects, *o.Object)
 		}
 	})
+	if err != nil {
+		return objects, err
+	}
 
-	if err == nil && q.Name != "" && len(objects) == 0 {
+	if q.Name != "" && len(objects) == 0 {
 		return nil, lifecycle.NotFound.Errorf("%s %q not found", q.Resource, q.Name)
 	}
-	return objects, err
+	return objects, nil
 }
 
 // CreateObject implements [kube.ObjectWriter].

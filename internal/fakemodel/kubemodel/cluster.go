@@ -20,7 +20,7 @@ type Cluster struct {
 	machines       map[string]*machine
 	sortedMachines []*machine
 
-	version    int64 // of the store: resourceVersion
+	version    int64 // the store's resourceVersion
 	uids       int   // number of UIDs generated
 	suffixes   int   // number of pod name suffixes generated
 	log        []changeLogEntry
@@ -165,7 +165,8 @@ func (c *Cluster) notifyControllers(it *item, old, rec *record) {
 			c.unavailableNodes = append(c.unavailableNodes, it)
 		}
 
-		c.dirty, c.needsScheduling = true, true
+		c.dirty = true
+		c.needsScheduling = true
 		for _, w := range c.workloads {
 			w.dirty = w.dirty || w.isPerNode()
 		}

@@ -84,5 +84,5 @@ type machine struct {
 	isUnverified bool
 	manifests    []StaticPod // as the kubelet has last read them
 
-	hasBrokenRuntime bool // see memkube.Admin.BreakRuntime
+	hasBrokenRuntime bool // new pods stay Pending
 }

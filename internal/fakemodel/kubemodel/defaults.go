@@ -77,7 +77,8 @@ func (c *Cluster) addSystemPods() {
 		ToleratesAllTaints: true,
 	}
 	if c.cfg.Cilium {
-		network.Name, network.Labels = "cilium", map[string]string{"k8s-app": "cilium"}
+		network.Name = "cilium"
+		network.Labels = map[string]string{"k8s-app": "cilium"}
 	}
 	c.addWorkload(network)
 	c.addWorkload(memkube.Workload{

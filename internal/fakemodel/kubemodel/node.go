@@ -40,7 +40,8 @@ func (c *Cluster) adoptNode(m *machine, n *kube.Node) {
 		"node.alpha.kubernetes.io/ttl":                           "0",
 		"volumes.kubernetes.io/controller-managed-attach-detach": "true",
 	})
-	n.BootID, n.KubeletVersion = m.State().BootID, m.State().KubeletVersion
+	n.BootID = m.State().BootID
+	n.KubeletVersion = m.State().KubeletVersion
 	n.Capacity = withEntries(n.Capacity, map[string]string{ // pkg/kubelet/nodestatus, MachineInfo
 		"cpu": "64", "memory": "528Gi", "ephemeral-storage": "200Gi", "pods": "250",
 	})
@@ -216,7 +217,8 @@ func (c *Cluster) reportKubeletStart(m *machine) {
 		if n.BootID == "" {
 			c.adoptNode(m, n)
 		}
-		n.BootID, n.KubeletVersion = m.State().BootID, m.State().KubeletVersion
+		n.BootID = m.State().BootID
+		n.KubeletVersion = m.State().KubeletVersion
 
 		// After a quick reboot, only the boot ID changes, and the pods keep their old status
 		// for a moment (observed with Kubernetes 1.34).

@@ -43,7 +43,8 @@ func (c *Cluster) placePod(it *item) {
 		c.startPod(it)
 	default:
 		c.unbound = append(c.unbound, it)
-		c.dirty, c.needsScheduling = true, true
+		c.dirty = true
+		c.needsScheduling = true
 	}
 }
 

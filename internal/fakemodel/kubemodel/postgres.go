@@ -184,7 +184,8 @@ func (p *patroniCluster) promoteMember(it *item) {
 		return
 	}
 
-	p.leader, p.acquired = it.name, p.cluster.now()
+	p.leader = it.name
+	p.acquired = p.cluster.now()
 	p.transitions++
 	if p.transitions > 0 {
 		p.timeline++

@@ -33,7 +33,7 @@ func (o AnyObject) Meta() kube.Meta {
 // Query selects objects. Empty fields match everything, but Resource is required.
 type Query struct {
 	Group, Resource, Namespace, Name string
-	Node                             string // of pods
+	Node                             string // only for pods
 }
 
 // matchesNode reports whether a record matches q.Node.

@@ -43,8 +43,11 @@ func (s Store) updateNode(
 			return err
 		}
 		// Clients cannot change the identity of a node.
-		n.Namespace, n.Name = "", old.Name
-		n.UID, n.Version, n.Created = old.UID, old.Version, old.Created
+		n.Namespace = ""
+		n.Name = old.Name
+		n.UID = old.UID
+		n.Version = old.Version
+		n.Created = old.Created
 		if reflect.DeepEqual(n, cloneNode(*old)) {
 			return nil
 		}
@@ -85,9 +88,12 @@ func setsAKey(before, after map[string]string) bool {
 // cloneNode returns a copy of the node whose maps and slices may be changed.
 func cloneNode(n kube.Node) kube.Node {
 	n.Labels, n.Annotations = maps.Clone(n.Labels), maps.Clone(n.Annotations)
-	n.Finalizers, n.Owners = slices.Clone(n.Finalizers), slices.Clone(n.Owners)
-	n.Taints, n.Conditions = slices.Clone(n.Taints), slices.Clone(n.Conditions)
-	n.Volumes, n.Capacity = slices.Clone(n.Volumes), maps.Clone(n.Capacity)
+	n.Finalizers = slices.Clone(n.Finalizers)
+	n.Owners = slices.Clone(n.Owners)
+	n.Taints = slices.Clone(n.Taints)
+	n.Conditions = slices.Clone(n.Conditions)
+	n.Volumes = slices.Clone(n.Volumes)
+	n.Capacity = maps.Clone(n.Capacity)
 	return n
 }
 

@@ -15,7 +15,7 @@ import (
 // can share it.
 type record struct {
 	AnyObject
-	body map[string]json.RawMessage // of an Object: all fields except apiVersion, kind and metadata
+	body map[string]json.RawMessage // an Object's fields except apiVersion, kind and metadata
 }
 
 // item is an object with its current record, and the state of its controllers.
@@ -24,7 +24,7 @@ type item struct {
 	namespace, name string
 	rec             *record
 
-	workload *workload     // of a pod
+	workload *workload     // only for pods
 	stopTime time.Duration // how long a pod takes to end
 	started  int           // counts the starts of a pod's containers, so that an older timer does nothing
 	ended    bool          // a pod's containers have ended, but the pod has finalizers

@@ -16,7 +16,7 @@ import (
 // Change is a change in a watch. Old is nil for an added object, and New for a deleted one.
 type Change struct {
 	Old, New *AnyObject
-	Version  int64 // of the store after the change
+	Version  int64 // resourceVersion of the store after the change
 }
 
 // Watch calls on for each change after version from, in order. Watch returns ctx's error or on's

@@ -28,7 +28,7 @@ type workload struct {
 	memkube.Workload
 	owner  kube.Owner
 	pods   []*item          // in the order of their creation
-	byNode map[string]*item // of a workload with one pod on each node
+	byNode map[string]*item // only for a workload with one pod on each node
 	dirty  bool
 	placed int // number of used entries of On
 }

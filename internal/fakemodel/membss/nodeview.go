@@ -46,7 +46,8 @@ func (v NodeView) FirstBootData(names ...string) BootData {
 func (v NodeView) GlobalMetaData() map[string]any {
 	if now := v.s.now().Unix(); v.s.global == nil || now > v.s.globalAt {
 		if d, ok := v.s.BootData("Global"); ok {
-			v.s.global, v.s.globalAt = d.CloudInit.MetaData, now
+			v.s.global = d.CloudInit.MetaData
+			v.s.globalAt = now
 		}
 	}
 	if len(v.s.global) == 0 {

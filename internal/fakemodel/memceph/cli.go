@@ -207,7 +207,8 @@ func (c *Cluster) markOSDInOrOut(id int, command string) string {
 		return fmt.Sprintf("osd.%d is already %s. ", id, command)
 	}
 
-	osd.out, osd.moved = command == "out", false
+	osd.out = command == "out"
+	osd.moved = false
 	c.clock.ScheduleAfter(c.moveTime, func() {
 		osd.moved = osd.out && c.countHostsInService() >= cephCopies
 	})

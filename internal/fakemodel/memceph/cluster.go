@@ -49,7 +49,7 @@ type Cluster struct {
 	config   map[string]string // options that were set
 	crashes  int               // reports that are not archived
 	lost     int               // OSDs that were purged with their data, and not yet replaced
-	epoch    int               // of the OSD map; only the starts of OSDs count
+	epoch    int               // the OSD map's epoch; only OSD starts increase it
 }
 
 // cephOSD is an OSD in Ceph's list.

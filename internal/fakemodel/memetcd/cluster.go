@@ -50,7 +50,7 @@ type nodeState struct {
 	data    uint64 // ID in the data directory; 0 if it is empty
 	running bool
 	paused  bool
-	since   time.Time // of the last start or resume
+	since   time.Time // time of the last start or resume
 }
 
 var _ etcd.Cluster = (*Cluster)(nil)

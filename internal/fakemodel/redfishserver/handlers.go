@@ -68,7 +68,8 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 	e := Event{BMC: s.cfg.BMC, Method: r.Method, Path: r.URL.Path, IfMatch: r.Header.Get("If-Match")}
 	resp := s.routeRequest(ctx, &e, r)
-	e.Status, e.Lost = max(resp.status, http.StatusOK), resp.lost
+	e.Status = max(resp.status, http.StatusOK)
+	e.Lost = resp.lost
 	if resp.lost {
 		e.Status = 0
 		s.cfg.OnEvent(e)

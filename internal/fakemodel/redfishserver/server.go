@@ -178,7 +178,8 @@ func Serve(cfg Config) (*Server, error) {
 		return nil, lifecycle.Wrap(lifecycle.Unavailable.Errorf("choose another address: %w", err), cfg.BMC.String())
 	}
 
-	s.addr, s.done = l.Addr().String(), make(chan struct{})
+	s.addr = l.Addr().String()
+	s.done = make(chan struct{})
 	s.http = &http.Server{
 		Handler: s, ErrorLog: log.New(io.Discard, "", 0), ConnState: s.trackConnection,
 		ReadHeaderTimeout: time.Minute,

@@ -22,7 +22,8 @@ func (s *Server) authenticateRequest(e *Event, r *http.Request) bool {
 	if !isValid || s.consumeStray401() {
 		return false
 	}
-	e.User, e.Session = s.cfg.Username, token != ""
+	e.User = s.cfg.Username
+	e.Session = token != ""
 	return true
 }
 

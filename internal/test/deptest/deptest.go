@@ -50,10 +50,13 @@ func List(ctx context.Context, dir string, patterns ...string) ([]Package, error
 // test cache knows the directories that a test reads, but not those that its subprocesses read.
 func DependOnTree(root string) error {
 	return filepath.WalkDir(root, func(_ string, entry fs.DirEntry, err error) error {
-		if err == nil && entry.IsDir() && entry.Name() == ".git" {
+		if err != nil {
+			return err
+		}
+		if entry.IsDir() && entry.Name() == ".git" {
 			return fs.SkipDir
 		}
-		return err
+		return nil
 	})
 }
 

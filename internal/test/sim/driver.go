@@ -23,7 +23,7 @@ type simulator struct {
 	cluster   *fakes.Cluster
 	root      context.Context
 	startTime time.Time
-	work      sync.WaitGroup // of the processes
+	work      sync.WaitGroup // waits for the processes
 	wake      chan struct{}  // signals a call at a gate, or the end of a process
 
 	faults         []*Fault
@@ -48,7 +48,7 @@ type simulator struct {
 	blocked     []*blockedCall
 	seq         int
 	outstanding map[callKey]callOutcome         // to apply after the call has had its effect
-	toRepeat    map[context.Context]callOutcome // see takeLastCallOutcome
+	toRepeat    map[context.Context]callOutcome // outcome of the last call with each context
 	waits       map[string]string               // by run: reason of the last wait
 }
 

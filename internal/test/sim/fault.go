@@ -164,7 +164,8 @@ func (s *simulator) generateExtraFaults() []*Fault {
 }
 
 func (s *simulator) markFaultFired(f *Fault, format string, args ...any) {
-	f.Fired, f.Step = true, s.step
+	f.Fired = true
+	f.Step = s.step
 	f.Detail = fmt.Sprintf(format, args...)
 	s.extendFaultPeriod(0)
 }

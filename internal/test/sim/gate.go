@@ -22,7 +22,7 @@ type blockedCall struct {
 	step        string
 	detail      string
 	caller      string
-	reservation string           // see runenv.ReservationKey
+	reservation string           // the node for which the call accesses the lock table
 	writes      bool             // to a target other than the journal
 	seq         int              // order of arrival
 	open        chan callOutcome // receives the outcome when the call is released

@@ -88,7 +88,8 @@ func (s *simulator) pauseProcessPastLease(f *Fault, p *Process) {
 	}
 	s.markFaultFired(f, "%s for %v", p.Name, d.Round(time.Second))
 
-	p.paused, p.leaseExpired = true, true
+	p.paused = true
+	p.leaseExpired = true
 	p.mem.ExpireLeases()
 	s.scheduleAfter(f.randomDuration(0, min(d, time.Minute)), func() { s.startProcessWithWork(s.root, p.work) })
 	s.scheduleAfter(d, func() { p.paused = false })

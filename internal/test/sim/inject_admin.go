@@ -108,7 +108,8 @@ func mountLastDisk(m *fakes.Machine) string {
 	detail := "has nothing to mount"
 	m.ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
 		if last := disks[len(disks)-1]; len(last.Children) == 0 && last.Mount == "" {
-			last.Mount, last.Signature = "/srv", "xfs"
+			last.Mount = "/srv"
+			last.Signature = "xfs"
 			detail = last.Name
 		}
 		return disks

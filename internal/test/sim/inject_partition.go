@@ -11,7 +11,7 @@ import (
 type partition struct {
 	process *Process
 	journal bool
-	prefix  string // of the operations; may be empty
+	prefix  string // selects the operations; may be empty
 	host    string
 	oneWay  bool // requests arrive, but responses are lost
 	until   time.Time

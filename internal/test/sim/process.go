@@ -39,7 +39,7 @@ type Process struct {
 	paused       bool
 	stopped      bool          // the process was asked to stop
 	leaseExpired bool          // the process was paused for longer than its lease
-	offset       time.Duration // of its clock
+	offset       time.Duration // clock skew
 	runs         int
 	busyUntil    time.Time // end of the last slow write
 	ended        bool
@@ -132,7 +132,8 @@ func (s *simulator) startProcessWithWork(ctx context.Context, work Work) *Proces
 	s.work.Go(func() {
 		err := p.runReportingPanic(func() error { return work(p.ctx, p) })
 		s.mu.Lock()
-		p.ended, p.err = true, err
+		p.ended = true
+		p.err = err
 		s.mu.Unlock()
 		s.wakeSimulationLoop()
 	})

@@ -17,7 +17,7 @@ import (
 // change.
 type Config struct {
 	Seed   uint64
-	Layout fakes.Layout // of a site with CSM
+	Layout fakes.Layout // used for a site with CSM
 
 	// Work is the main function of the program under test. Required.
 	Work Work
@@ -67,7 +67,7 @@ func (r RunResult) String() string {
 // Result is the result of a simulation.
 type Result struct {
 	Config         Config
-	Hash           uint64 // of the trace; equal for equal runs
+	Hash           uint64 // digest of the trace; equal for equal runs
 	Trace          []Event
 	Faults         []Fault // the injected faults
 	Violations     []fakes.Violation

@@ -34,8 +34,8 @@ func waitForStall(ctx context.Context, patterns []string) error {
 		}
 
 		quiet += time.Second
-		if now := describeFiles(patterns); now != last {
-			last = now
+		if current := describeFiles(patterns); current != last {
+			last = current
 			quiet = 0
 		}
 	}

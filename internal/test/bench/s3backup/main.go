@@ -38,7 +38,7 @@ func (r request) Credential(context.Context, string) (lifecycle.Credential, erro
 
 // result holds the measurements.
 type result struct {
-	Bytes               int64   // of the plain tar
+	Bytes               int64   // size of the plain tar
 	Put                 float64 // seconds that the same files take into the store alone
 	PutWork, StreamWork float64 // seconds of all cores, for all programs
 	Stream, ReadBack    float64 // seconds
