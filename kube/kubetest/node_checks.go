@@ -34,9 +34,9 @@ func testPatchesKeepCordonTime(s *suite) {
 	assertTimeKept := func(change string, err error) {
 		s.Helper()
 		s.assertNoError(change, err)
-		now := s.getNode().CordonedAt
-		if !now.Equal(cordonedAt) {
-			s.Errorf("%s moved CordonedAt from %v to %v", change, cordonedAt, now)
+		after := s.getNode().CordonedAt
+		if !after.Equal(cordonedAt) {
+			s.Errorf("%s moved CordonedAt from %v to %v", change, cordonedAt, after)
 		}
 	}
 	time.Sleep(time.Second) // the resolution of the API server's timestamps
@@ -75,8 +75,8 @@ func testDryRun(s *suite) {
 	_, err = dry.PatchNode(ctx, node.Name, kube.NodePatch{Unschedulable: new(true)})
 	s.assertNoError("PatchNode", err)
 	s.assertNoError("DeleteNode", dry.DeleteNode(ctx, node.Name, node.UID))
-	if now := s.getNode(); now.UID != node.UID || now.Unschedulable || !now.Deleting.IsZero() {
-		s.Errorf("a dry run changed the node: %+v", now)
+	if after := s.getNode(); after.UID != node.UID || after.Unschedulable || !after.Deleting.IsZero() {
+		s.Errorf("a dry run changed the node: %+v", after)
 	}
 
 	s.assertNoError("DeletePod", dry.DeletePod(ctx, pod.Ref(), new(time.Duration)))
