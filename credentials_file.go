@@ -42,20 +42,23 @@ func (c *credentialsFile) lookupCredential(ctx context.Context, name string) (Cr
 	if err := ctx.Err(); err != nil {
 		return Credential{}, err
 	}
-	b, err := c.readFile()
+
+	data, err := c.readFile()
 	if err != nil {
 		return Credential{}, err
 	}
+
 	type entry struct {
 		Username string `json:"username"`
 		Password string `json:"password"`
 	}
 	var entries map[string]*entry
-	if err := json.Unmarshal(b, &entries); err != nil {
+	if err := json.Unmarshal(data, &entries); err != nil {
 		return Credential{}, Invalid.Errorf(
 			`%s is not of the form {"name":{"username":"…","password":"…"}} (%s): correct it`, c.path,
 			describeJSONErrorOffset(err))
 	}
+
 	e := entries[name]
 	if e == nil || e.Password == "" {
 		return Credential{}, NotFound.Errorf("%s has no password for %q: add it", c.path, name)
@@ -87,6 +90,7 @@ func (c *credentialsFile) readFile() ([]byte, error) {
 	if err := c.checkPermissions(info); err != nil {
 		return nil, classifyFileError(err)
 	}
+
 	f, err := os.Open(c.path)
 	if err != nil {
 		return nil, classifyFileError(err)

@@ -26,33 +26,33 @@ func (t *tokenFile) Token(ctx context.Context, _ bool) (Secret, error) {
 	return token, Wrap(err, "")
 }
 
-func (t *tokenFile) readToken(ctx context.Context) (none Secret, err error) {
+func (t *tokenFile) readToken(ctx context.Context) (Secret, error) {
 	if err := ctx.Err(); err != nil {
-		return none, err
+		return Secret{}, err
 	}
 
 	info, err := os.Stat(t.path)
 	if err != nil {
-		return none, classifyFileError(err)
+		return Secret{}, classifyFileError(err)
 	}
 	if !info.Mode().IsRegular() { // opening a pipe would block
-		return none, Precondition.Errorf("%s is not a regular file", t.path)
+		return Secret{}, Precondition.Errorf("%s is not a regular file", t.path)
 	}
 
 	f, err := os.Open(t.path)
 	if err != nil {
-		return none, classifyFileError(err)
+		return Secret{}, classifyFileError(err)
 	}
 	defer f.Close()
 	text, err := io.ReadAll(io.LimitReader(f, maxTokenBytes+1))
 	if err != nil {
-		return none, classifyFileError(err)
+		return Secret{}, classifyFileError(err)
 	}
 
 	token := bytes.TrimSpace(text)
 	isOneWord := len(token) > 0 && !bytes.ContainsFunc(token, func(r rune) bool { return r <= ' ' || r > '~' })
 	if !isOneWord || len(text) > maxTokenBytes {
-		return none, Invalid.Errorf("%s does not contain exactly one token: correct the path or the file", t.path)
+		return Secret{}, Invalid.Errorf("%s does not contain exactly one token: correct the path or the file", t.path)
 	}
 	return NewSecret(string(token)), nil
 }

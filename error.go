@@ -137,10 +137,12 @@ func (e *Error) ownStep() string {
 
 // stepOf returns the outermost step that err names, or "".
 func stepOf(err error) string {
-	for e := (*Error)(nil); errors.As(err, &e); err = e.Err {
+	var e *Error
+	for errors.As(err, &e) {
 		if e.Step != "" {
 			return e.Step
 		}
+		err = e.Err
 	}
 	return ""
 }
@@ -151,6 +153,7 @@ func KindOf(err error) Kind {
 	if err == nil {
 		return ""
 	}
+
 	var e *Error
 	if errors.As(err, &e) && e.Kind != "" {
 		return e.Kind
@@ -159,6 +162,7 @@ func KindOf(err error) Kind {
 	if errors.As(err, &k) {
 		return k
 	}
+
 	switch {
 	case errors.Is(err, context.Canceled):
 		return Canceled

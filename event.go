@@ -48,8 +48,8 @@ type Event struct {
 	// events, both fields count hosts.
 	Index   int     `json:"index,omitempty"`
 	Total   int     `json:"total,omitempty"`
-	Outcome Outcome `json:"outcome,omitempty"` // of a step or a host; an idle host is "unchanged"
-	State   State   `json:"state,omitempty"`   // of a run, a job, or a host that has failed
+	Outcome Outcome `json:"outcome,omitempty"` // how a step or host ended; an idle host is "unchanged"
+	State   State   `json:"state,omitempty"`   // set for a run, a job, or a host that has failed
 	// Duration is how long the step, run, host or job took. For a host it is measured from the
 	// start of the attempt, and otherwise from when this process started working on it.
 	Duration  Duration `json:"duration,omitempty"`

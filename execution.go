@@ -38,11 +38,11 @@ func InDryRun(ctx context.Context) bool {
 // Temporary failures of the journal are retried for 10 seconds. If the step then fails, the run
 // stops and can be resumed. Outside a run, CheckLease returns nil.
 func CheckLease(ctx context.Context) error {
-	d, ok := ctx.Value(runenv.ExecutorKey{}).(runenv.Executor)
+	executor, ok := ctx.Value(runenv.ExecutorKey{}).(runenv.Executor)
 	if !ok {
 		return nil
 	}
-	return d.CheckLease(ctx)
+	return executor.CheckLease(ctx)
 }
 
 // SafePoint returns an error if the run was canceled or asked to stop. A step that may wait for
@@ -53,11 +53,11 @@ func CheckLease(ctx context.Context) error {
 // In a Finally step, SafePoint ignores the cancellation that ended the run, and reports only later
 // ones. Outside a run, SafePoint returns nil.
 func SafePoint(ctx context.Context) error {
-	d, ok := ctx.Value(runenv.ExecutorKey{}).(runenv.Executor)
+	executor, ok := ctx.Value(runenv.ExecutorKey{}).(runenv.Executor)
 	if !ok {
 		return nil
 	}
-	return d.SafePoint(ctx)
+	return executor.SafePoint(ctx)
 }
 
 // BeginEffect returns an error if the job was canceled or stopped before the step made its first
@@ -68,8 +68,8 @@ func SafePoint(ctx context.Context) error {
 // When an interrupted step is repeated, the previous owner's attempt counts as already made.
 // BeginEffect returns nil outside a run and in a Finally step.
 func BeginEffect(ctx context.Context) error {
-	if e, ok := ctx.Value(runenv.EffectsKey{}).(runenv.Effects); ok {
-		return e.Begin()
+	if effects, ok := ctx.Value(runenv.EffectsKey{}).(runenv.Effects); ok {
+		return effects.Begin()
 	}
 	return nil
 }
@@ -78,8 +78,8 @@ func BeginEffect(ctx context.Context) error {
 // service rejected it. A cancel or a stop can then prevent the next attempt: see [BeginEffect].
 // Call RetractEffect at most once for each attempt, and never for one whose outcome is unknown.
 func RetractEffect(ctx context.Context) {
-	if e, ok := ctx.Value(runenv.EffectsKey{}).(runenv.Effects); ok {
-		e.Retract()
+	if effects, ok := ctx.Value(runenv.EffectsKey{}).(runenv.Effects); ok {
+		effects.Retract()
 	}
 }
 
@@ -87,8 +87,8 @@ func RetractEffect(ctx context.Context) {
 // step may have changed the target. A step whose precondition failed, or whose intent was
 // withdrawn, has not started.
 func StepBegan(ctx context.Context, step string) bool {
-	d, ok := ctx.Value(runenv.ExecutorKey{}).(runenv.Executor)
-	return ok && d.StepBegan(step)
+	executor, ok := ctx.Value(runenv.ExecutorKey{}).(runenv.Executor)
+	return ok && executor.StepBegan(step)
 }
 
 // NotifyWaiting reports to the run's observers which condition a step is waiting for, and why the
@@ -102,20 +102,20 @@ func NotifyWaiting(ctx context.Context, waitingFor, reason string) {
 	if reason != "" {
 		detail += ": " + reason
 	}
-	if b, ok := ctx.Value(runenv.BlockersKey{}).(runenv.Blockers); ok {
-		b.Set(waitingFor, detail)
+	if blockers, ok := ctx.Value(runenv.BlockersKey{}).(runenv.Blockers); ok {
+		blockers.Set(waitingFor, detail)
 	}
-	if d, ok := ctx.Value(runenv.ExecutorKey{}).(runenv.Executor); ok {
+	if executor, ok := ctx.Value(runenv.ExecutorKey{}).(runenv.Executor); ok {
 		e, _ := ExecutionFrom(ctx)
-		d.NotifyWaiting(e.Step, detail)
+		executor.NotifyWaiting(e.Step, detail)
 	}
 }
 
 // NotifyWaitEnded removes the blocker that [NotifyWaiting] has set for waitingFor, if any. [Wait]
 // calls both functions.
 func NotifyWaitEnded(ctx context.Context, waitingFor string) {
-	if b, ok := ctx.Value(runenv.BlockersKey{}).(runenv.Blockers); ok {
-		b.End(waitingFor)
+	if blockers, ok := ctx.Value(runenv.BlockersKey{}).(runenv.Blockers); ok {
+		blockers.End(waitingFor)
 	}
 }
 
@@ -124,15 +124,15 @@ func NotifyWaitEnded(ctx context.Context, waitingFor string) {
 // last call wins, and a step that fails reports its error text instead. Outside a run,
 // SetStepMessage does nothing.
 func SetStepMessage(ctx context.Context, text string) {
-	if d, ok := ctx.Value(runenv.ExecutorKey{}).(runenv.Executor); ok {
-		d.SetStepMessage(text, false)
+	if executor, ok := ctx.Value(runenv.ExecutorKey{}).(runenv.Executor); ok {
+		executor.SetStepMessage(text, false)
 	}
 }
 
 // SetStepWarning is like [SetStepMessage], for a step that succeeds but leaves something for an
 // operator to deal with, such as a cordon. Such a step is displayed with a warning.
 func SetStepWarning(ctx context.Context, text string) {
-	if d, ok := ctx.Value(runenv.ExecutorKey{}).(runenv.Executor); ok {
-		d.SetStepMessage(text, true)
+	if executor, ok := ctx.Value(runenv.ExecutorKey{}).(runenv.Executor); ok {
+		executor.SetStepMessage(text, true)
 	}
 }

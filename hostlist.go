@@ -37,7 +37,8 @@ func splitHostList(list string) (patterns []string) {
 		case c == '[' || c == ']':
 			inRange = c == '['
 		case c == ',' && !inRange:
-			patterns, start = append(patterns, list[start:i]), i+1
+			patterns = append(patterns, list[start:i])
+			start = i + 1
 		}
 	}
 	return append(patterns, list[start:])
@@ -73,7 +74,8 @@ func expandHostPattern(pattern string, limit int) ([]string, error) {
 				longer = append(longer, name+text+number)
 			}
 		}
-		names, rest = longer, after
+		names = longer
+		rest = after
 	}
 	return names, nil
 }
@@ -93,6 +95,7 @@ func expandNumberRanges(ranges string) (numbers []string, err error) {
 		if uint64(len(numbers))+last-first >= maxExpandedHosts {
 			return nil, fmt.Errorf("there are more than %d names", maxExpandedHosts)
 		}
+
 		for n := first; n <= last; n++ {
 			numbers = append(numbers, fmt.Sprintf("%0*d", len(low), n))
 		}

@@ -49,6 +49,7 @@ func (s Secret) Redact(text string) string {
 	if s.IsZero() {
 		return text
 	}
+
 	forms := []string{s.Reveal()}
 	for range 2 {
 		for _, form := range slices.Clone(forms) {
@@ -57,6 +58,7 @@ func (s Secret) Redact(text string) string {
 		slices.Sort(forms)
 		forms = slices.Compact(forms)
 	}
+
 	slices.SortFunc(forms, func(a, b string) int { return len(b) - len(a) }) // a form may contain a shorter one
 	for _, form := range forms {
 		text = strings.ReplaceAll(text, form, redacted)
@@ -67,17 +69,21 @@ func (s Secret) Redact(text string) string {
 // quotedForms returns the forms of text between quotes, as JSON, Go and shells write them.
 func quotedForms(text string) []string {
 	inner := func(quoted string) string { return quoted[1 : len(quoted)-1] }
-	html, _ := json.Marshal(text) // a string cannot fail
-	var plain strings.Builder
-	e := json.NewEncoder(&plain)
-	e.SetEscapeHTML(false)
-	_ = e.Encode(text)
+	htmlSafeJSON, _ := json.Marshal(text) // cannot fail for a string
+	var plainJSON strings.Builder
+	encoder := json.NewEncoder(&plainJSON)
+	encoder.SetEscapeHTML(false)
+	_ = encoder.Encode(text)
+
 	return []string{
-		inner(strconv.Quote(text)), inner(strconv.QuoteToASCII(text)), inner(string(html)),
-		inner(strings.TrimSpace(plain.String())),
-		strings.ReplaceAll(text, "'", `'\''`), strings.ReplaceAll(text, "'", `'"'"'`),
-		// in double quotes; without quotes, as bash's printf %q
-		backslashEscapeChars(text, "\\\"$`"), backslashEscapeChars(text, "\\\"$`!' \t&|;<>()[]{}*?#~^,"),
+		inner(strconv.Quote(text)),
+		inner(strconv.QuoteToASCII(text)),
+		inner(string(htmlSafeJSON)),
+		inner(strings.TrimSpace(plainJSON.String())),
+		strings.ReplaceAll(text, "'", `'\''`),                      // a shell's single quotes
+		strings.ReplaceAll(text, "'", `'"'"'`),                     // the same, as Python's shlex writes them
+		backslashEscapeChars(text, "\\\"$`"),                       // a shell's double quotes
+		backslashEscapeChars(text, "\\\"$`!' \t&|;<>()[]{}*?#~^,"), // bash's printf %q
 	}
 }
 

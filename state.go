@@ -90,6 +90,7 @@ func (e *StateError) Unwrap() error {
 	return withoutPrecondition{e.Err}
 }
 
+// withoutPrecondition hides the kind Precondition in an error's chain from errors.Is.
 type withoutPrecondition struct{ error }
 
 func (p withoutPrecondition) Is(target error) bool {
@@ -107,7 +108,8 @@ func CauseText(err error) string {
 	for err != nil && text == "" {
 		switch outer := err.(type) { //nolint:errorlint // only the outer layers are taken off
 		case *Error:
-			host, err = cmp.Or(host, outer.Host), outer.Err
+			host = cmp.Or(host, outer.Host)
+			err = outer.Err
 			if outer.Host != "" && outer.Host != host {
 				text = outer.Error()
 			} else if err == nil || outer.ownStep() != "" {

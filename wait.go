@@ -35,7 +35,7 @@ func Wait(
 	ticker := time.NewTicker(every)
 	defer ticker.Stop()
 
-	last := ""
+	lastReason := ""
 	for {
 		ok, reason, err := cond(ctx)
 		if err == nil && ok {
@@ -49,9 +49,9 @@ func Wait(
 		}
 
 		// If the deadline cut the poll short, reason describes the deadline instead of the blocker.
-		isCutShort := ctx.Err() != nil && last != ""
-		if reason != "" && reason != last && !isCutShort {
-			last = reason
+		isCutShort := ctx.Err() != nil && lastReason != ""
+		if reason != "" && reason != lastReason && !isCutShort {
+			lastReason = reason
 			NotifyWaiting(ctx, what, reason)
 		}
 		if err := cmp.Or(runenv.CheckInterrupt(ctx), guard.Exited(ctx)); err != nil {
@@ -61,14 +61,14 @@ func Wait(
 		case <-ticker.C:
 		case <-ctx.Done():
 			took := min(timeout, time.Since(began).Round(time.Millisecond))
-			return waitTimeoutOrCancelError(ctx, caller.Err(), what, last, took)
+			return waitTimeoutOrCancelError(ctx, caller.Err(), what, lastReason, took)
 		}
 	}
 }
 
-func waitTimeoutOrCancelError(ctx context.Context, callerErr error, what, last string, took time.Duration) error {
-	if last == "" {
-		last = "no response yet"
+func waitTimeoutOrCancelError(ctx context.Context, callerErr error, what, lastReason string, took time.Duration) error {
+	if lastReason == "" {
+		lastReason = "no response yet"
 	}
 	host := ""
 	if e, ok := ExecutionFrom(ctx); ok {
@@ -80,7 +80,7 @@ func waitTimeoutOrCancelError(ctx context.Context, callerErr error, what, last s
 
 	const timedOut = "timed out after %v waiting for %s: %s"
 	if errors.Is(callerErr, context.DeadlineExceeded) { // wrap it without adding its text
-		return Wrap(Timeout.Errorf(timedOut+"%.0w", took, what, last, callerErr), host)
+		return Wrap(Timeout.Errorf(timedOut+"%.0w", took, what, lastReason, callerErr), host)
 	}
-	return Wrap(Timeout.Errorf(timedOut, took, what, last), host)
+	return Wrap(Timeout.Errorf(timedOut, took, what, lastReason), host)
 }
