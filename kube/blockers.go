@@ -65,7 +65,7 @@ func (d *drainer) remainingPodsError(ctx context.Context) error {
 // drain.
 func (d *drainer) describeBlocker(eviction *podEviction) (b Blocker, stuck bool) {
 	b = Blocker{Pod: eviction.pod.Ref(), Owner: controllerName(eviction.pod), Since: eviction.since}
-	blocked := (*BlockedError)(nil)
+	var blocked *BlockedError
 	switch {
 	case d.holds[eviction] != nil:
 		b.Reason, b.Budgets = d.holds[eviction].explain()
@@ -73,7 +73,8 @@ func (d *drainer) describeBlocker(eviction *podEviction) (b Blocker, stuck bool)
 	case eviction.state == stateMaybeGone:
 		b.Reason = "the pod appears to be gone, but the API server has not confirmed it"
 	case eviction.state == stateRefused:
-		b.Reason, stuck = eviction.lastErr.Error(), true
+		b.Reason = eviction.lastErr.Error()
+		stuck = true
 	case eviction.state == stateTerminating:
 		b.Reason, stuck = d.explainTerminatingPod(eviction)
 	case eviction.lastErr == nil:
@@ -82,7 +83,8 @@ func (d *drainer) describeBlocker(eviction *podEviction) (b Blocker, stuck bool)
 		b.Reason, b.Budgets = d.explainBlockedEviction(eviction, blocked)
 		stuck = true
 	default:
-		b.Reason, stuck = "the pod cannot be evicted: "+eviction.lastErr.Error(), true
+		b.Reason = "the pod cannot be evicted: " + eviction.lastErr.Error()
+		stuck = true
 	}
 	return b, stuck
 }
@@ -116,11 +118,11 @@ func (d *drainer) explainTerminatingPod(eviction *podEviction) (reason string, s
 		return fmt.Sprintf("the pod is terminating, within its grace period of %v", grace), false
 	case len(eviction.pod.Finalizers) > 0:
 		return explainOverduePod(eviction.pod, grace), true
-	case d.notReady != "" && d.powerOffErr == nil:
+	case d.unreadyReason != "" && d.powerOffErr == nil:
 		return "the machine is off, so the pod will be force-deleted", true
-	case d.notReady != "":
-		return fmt.Sprintf("the node's kubelet cannot confirm that the pod has terminated (%s), and %v", d.notReady,
-			d.powerOffErr), true
+	case d.unreadyReason != "":
+		return fmt.Sprintf("the node's kubelet cannot confirm that the pod has terminated (%s), and %v",
+			d.unreadyReason, d.powerOffErr), true
 	}
 	return explainOverduePod(eviction.pod, grace), true
 }
@@ -232,28 +234,28 @@ func (d *drainer) scheduleForceDeleteIfOff(ctx context.Context) {
 		return
 	}
 	if !anyOverdue && d.isOff == nil {
-		return
+		return // there is nothing to explain yet, and no way to confirm that the machine is off
 	}
 
 	n, found, err := lookupNode(ctx, d.api, d.node)
 	if err != nil {
-		return
+		return // the next poll tries again
 	}
 	ready, reason := n.Ready()
 	if !found {
 		ready, reason = false, "the Node was deleted"
 	}
-	d.notReady = ""
+	d.unreadyReason = ""
 	if ready {
 		return
 	}
-	d.notReady = reason
+	d.unreadyReason = reason
 
 	d.powerOffErr = verifyPoweredOff(ctx, d.options)
 	if d.powerOffErr != nil {
 		return
 	}
-	d.verifiedAt = time.Now()
+	d.confirmedOffAt = time.Now()
 	for _, eviction := range terminating {
 		eviction.state = stateWaiting
 		eviction.method = methodForceDelete
@@ -264,6 +266,7 @@ func (d *drainer) scheduleForceDeleteIfOff(ctx context.Context) {
 
 // skipStrandedPods stops waiting for stranded pods.
 func (d *drainer) skipStrandedPods(ctx context.Context) {
+	// The zero Node counts as unreachable, so this finds the candidates without reading the Node.
 	overdue := slices.DeleteFunc(slices.Clone(d.order), func(eviction *podEviction) bool {
 		return eviction.state != stateTerminating || !d.shouldSkipStrandedPod(eviction.pod, Node{})
 	})
@@ -273,7 +276,7 @@ func (d *drainer) skipStrandedPods(ctx context.Context) {
 
 	n, _, err := lookupNode(ctx, d.api, d.node)
 	if err != nil {
-		return
+		return // the next poll tries again
 	}
 	for _, eviction := range overdue {
 		if d.shouldSkipStrandedPod(eviction.pod, n) {

@@ -43,12 +43,13 @@ func Cordon(ctx context.Context, api API, node string, opts ...Option) error {
 // cordonNode returns the updated node and reports whether this call cordoned it or may have.
 func cordonNode(ctx context.Context, api Nodes, node string, o options) (updated Node, cordoned bool, err error) {
 	updated, err = patchNodeWithRetry(ctx, api, node, o, func(n Node) (*NodePatch, error) {
-		m, marked := cordonMarkOf(n)
-		if marked && o.isCordonedByNewerEpoch(m) {
-			return nil, o.newerEpochConflictError(m)
+		mark, marked := cordonMarkOf(n)
+		if marked && o.isCordonedByNewerEpoch(mark) {
+			return nil, o.newerEpochConflictError(mark)
 		}
-		takesOver := o.anyOwner && marked && m.epoch != foreignEpoch && !o.ownsCordon(m)
-		hasOutdatedEpoch := marked && o.ownsCordon(m) && m.epoch < o.epoch
+
+		takesOver := o.anyOwner && marked && mark.epoch != foreignEpoch && !o.ownsCordon(mark)
+		hasOutdatedEpoch := marked && o.ownsCordon(mark) && mark.epoch < o.epoch
 		if n.Unschedulable && !takesOver && !hasOutdatedEpoch {
 			return nil, nil
 		}
@@ -82,14 +83,14 @@ func Uncordon(ctx context.Context, api API, node string, opts ...Option) error {
 func uncordonNode(ctx context.Context, api Nodes, node string, o options) error {
 	_, err := patchNodeWithRetry(ctx, api, node, o, func(n Node) (*NodePatch, error) {
 		undo := &NodePatch{Unschedulable: new(false), Annotations: map[string]*string{cordonAnnotation: nil}}
-		m, marked := cordonMarkOf(n)
+		mark, marked := cordonMarkOf(n)
 		switch {
-		case !marked || m.epoch == foreignEpoch:
+		case !marked || mark.epoch == foreignEpoch:
 			return nil, nil
-		case !o.ownsCordon(m) && !o.anyOwner:
+		case !o.ownsCordon(mark) && !o.anyOwner:
 			return nil, nil
-		case o.isCordonedByNewerEpoch(m):
-			return nil, o.newerEpochConflictError(m)
+		case o.isCordonedByNewerEpoch(mark):
+			return nil, o.newerEpochConflictError(mark)
 		}
 		return undo, nil
 	})
@@ -145,8 +146,8 @@ func parseCordonMark(text string) cordonMark {
 // CordonedBy returns the owner that [Cordon] recorded, or "" when the node is not cordoned, or was
 // cordoned without this package.
 func CordonedBy(n Node) string {
-	if m, ok := cordonMarkOf(n); ok && m.epoch != foreignEpoch && n.Unschedulable {
-		return m.owner
+	if mark, ok := cordonMarkOf(n); ok && mark.epoch != foreignEpoch && n.Unschedulable {
+		return mark.owner
 	}
 	return ""
 }
@@ -154,33 +155,35 @@ func CordonedBy(n Node) string {
 // CordonedOutsideRun reports whether [Cordon] or [Drain] cordoned the node outside a run and
 // without [WithOwner]. Such a cordon has the default owner.
 func CordonedOutsideRun(n Node) bool {
-	m, ok := cordonMarkOf(n)
-	return ok && n.Unschedulable && m == cordonMark{owner: defaultOwner}
+	mark, ok := cordonMarkOf(n)
+	return ok && n.Unschedulable && mark == cordonMark{owner: defaultOwner}
 }
 
 // CordonedInRun reports whether a step of a run cordoned the node. [CordonedBy] names the owner.
 func CordonedInRun(n Node) bool {
-	m, ok := cordonMarkOf(n)
-	return ok && n.Unschedulable && m.epoch > 0
+	mark, ok := cordonMarkOf(n)
+	return ok && n.Unschedulable && mark.epoch > 0
 }
 
 // cordonOwnerName returns the owner of the node's cordon, for messages.
 func cordonOwnerName(n Node) string {
-	if m, ok := cordonMarkOf(n); ok && m.owner != "" {
-		return m.owner
+	if mark, ok := cordonMarkOf(n); ok && mark.owner != "" {
+		return mark.owner
 	}
 	return adminOwner
 }
 
-func (o options) ownsCordon(m cordonMark) bool { return m.epoch != foreignEpoch && m.owner == o.owner }
+func (o options) ownsCordon(mark cordonMark) bool {
+	return mark.epoch != foreignEpoch && mark.owner == o.owner
+}
 
 // isCordonedByNewerEpoch reports whether a later owner of this run wrote the mark. Outside a run
 // there is no epoch, so the result is false.
-func (o options) isCordonedByNewerEpoch(m cordonMark) bool {
-	return o.ownsCordon(m) && o.epoch > 0 && m.epoch > o.epoch
+func (o options) isCordonedByNewerEpoch(mark cordonMark) bool {
+	return o.ownsCordon(mark) && o.epoch > 0 && mark.epoch > o.epoch
 }
 
-func (o options) newerEpochConflictError(m cordonMark) error {
+func (o options) newerEpochConflictError(mark cordonMark) error {
 	return lifecycle.Conflict.Errorf("a later owner of %s has cordoned the node (epoch %d, ours is %d); nothing "+
-		"was changed: leave the node to that owner", m.owner, m.epoch, o.epoch)
+		"was changed: leave the node to that owner", mark.owner, mark.epoch, o.epoch)
 }

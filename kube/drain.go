@@ -121,11 +121,11 @@ type drainer struct {
 	listWanted bool      // relist as soon as nextListAt allows
 	failures   int       // number of consecutive failed lists and watches
 
-	budgets      map[string]budgetList // by namespace, for namespaces with blocked pods
-	notReady     string                // why the node is not ready; "" when it is, or was not checked
-	verifiedAt   time.Time             // when the machine was last confirmed to be off
-	powerOffErr  error                 // why the machine is not confirmed to be off
-	lastProgress *Progress
+	budgets        map[string]budgetList // by namespace, for namespaces with blocked pods
+	unreadyReason  string                // why the node is not ready; "" when it is, or was not checked
+	confirmedOffAt time.Time             // when the machine was last confirmed to be off
+	powerOffErr    error                 // why the machine is not confirmed to be off
+	lastProgress   *Progress
 }
 
 func newDrainer(api API, node string, o options) *drainer {

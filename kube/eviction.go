@@ -86,7 +86,8 @@ func (d *drainer) trackPod(p Pod) {
 
 	eviction := &podEviction{pod: p, since: time.Now()}
 	if behavior == BehaviorRefuse {
-		eviction.state, eviction.lastErr = stateRefused, errors.New(reason)
+		eviction.state = stateRefused
+		eviction.lastErr = errors.New(reason)
 	}
 	eviction.applyPodChange(p)
 	d.pods[p.UID] = eviction
@@ -105,7 +106,8 @@ func (e *podEviction) applyPodChange(p Pod) {
 	// An API server that was restored from a backup may have forgotten the deletion.
 	e.terminating = e.terminating && !p.Deleting.IsZero()
 	if !p.Deleting.IsZero() && !e.terminating {
-		e.terminating, e.since = true, time.Now()
+		e.terminating = true
+		e.since = time.Now()
 		// If another client deleted the pod, its grace period started at the server's timestamp.
 		if !e.requested && e.state != stateInFlight && p.Deleting.Before(e.since) {
 			e.since = p.Deleting
@@ -116,7 +118,8 @@ func (e *podEviction) applyPodChange(p Pod) {
 	}
 
 	if e.state == stateRefused && p.IsFinished() {
-		e.state, e.lastErr = stateWaiting, nil
+		e.state = stateWaiting
+		e.lastErr = nil
 	}
 	if changed && e.state == stateWaiting {
 		e.nextAttempt = time.Time{}
@@ -137,7 +140,7 @@ func (d *drainer) startEviction(ctx context.Context, eviction *podEviction) {
 	ref := eviction.pod.Ref()
 	grace := d.policy.gracePeriodOverride()
 	method := eviction.method
-	verified := d.verifiedAt
+	confirmedOffAt := d.confirmedOffAt
 
 	eviction.state = stateInFlight
 	eviction.tries++
@@ -145,14 +148,14 @@ func (d *drainer) startEviction(ctx context.Context, eviction *podEviction) {
 
 	r := evictionResult{eviction: eviction, method: method}
 	guard.Go(ctx, "the Kubernetes API", func() error {
-		_, r.err = callWithTimeout(ctx, func(ctx context.Context) (struct{}, error) {
+		r.err = writeWithTimeout(ctx, func(ctx context.Context) error {
 			switch method {
 			case methodDelete:
-				return struct{}{}, d.api.DeletePod(ctx, ref, grace)
+				return d.api.DeletePod(ctx, ref, grace)
 			case methodForceDelete:
-				return struct{}{}, d.forceDeletePod(ctx, ref, verified)
+				return d.forceDeletePod(ctx, ref, confirmedOffAt)
 			}
-			return struct{}{}, d.api.Evict(ctx, ref, grace)
+			return d.api.Evict(ctx, ref, grace)
 		})
 		return nil
 	}, func(err error) {
@@ -165,8 +168,8 @@ func (d *drainer) startEviction(ctx context.Context, eviction *podEviction) {
 // forceDeletePod deletes the object of a pod whose machine is off. It rejects a power check that is
 // older than one polling interval, because the machine may have been powered on while the call was
 // waiting for its slot.
-func (d *drainer) forceDeletePod(ctx context.Context, ref PodRef, verified time.Time) error {
-	if time.Since(verified) > d.poll {
+func (d *drainer) forceDeletePod(ctx context.Context, ref PodRef, confirmedOffAt time.Time) error {
+	if time.Since(confirmedOffAt) > d.poll {
 		return errStalePowerCheck
 	}
 	return d.api.DeletePod(ctx, ref, new(time.Duration))
@@ -180,27 +183,32 @@ func (d *drainer) handleEvictionResult(ctx context.Context, r evictionResult) er
 	if r.panicked != nil {
 		return r.panicked
 	}
-	if eviction := r.eviction; d.pods[eviction.pod.UID] == eviction && ctx.Err() == nil {
-		return d.applyEvictionResult(eviction, r)
+
+	isStillTracked := d.pods[r.eviction.pod.UID] == r.eviction
+	if !isStillTracked || ctx.Err() != nil {
+		return nil //nolint:nilerr // the drain loop reports the context's error
 	}
-	return nil
+	return d.applyEvictionResult(r.eviction, r)
 }
 
 func (d *drainer) applyEvictionResult(eviction *podEviction, r evictionResult) error {
-	blocked := (*BlockedError)(nil)
+	var blocked *BlockedError
 	switch kind := lifecycle.KindOf(r.err); {
 	case r.err == nil:
 		eviction.markAccepted()
 	case errors.Is(r.err, errStalePowerCheck):
-		eviction.state, eviction.method = stateTerminating, methodEvict
+		eviction.state = stateTerminating
+		eviction.method = methodEvict
 	case kind == lifecycle.Unknown: // the next pod list shows whether it took effect
 		eviction.markAccepted()
-		eviction.method, eviction.lastErr = methodEvict, r.err
+		eviction.method = methodEvict
+		eviction.lastErr = r.err
 		d.scheduleRelist()
 	case kind == lifecycle.Conflict && eviction.falseGoneCount >= maxFalseGone:
 		return r.err
 	case kind == lifecycle.NotFound || kind == lifecycle.Conflict:
-		eviction.state, eviction.lastErr = stateMaybeGone, r.err
+		eviction.state = stateMaybeGone
+		eviction.lastErr = r.err
 	case errors.As(r.err, &blocked):
 		d.handleBlockedEviction(eviction, blocked)
 	case isAuthOrInvalidError(r.err):
@@ -239,7 +247,8 @@ func (e *podEviction) scheduleRetry(err error, after time.Duration) {
 func (d *drainer) handleBlockedEviction(eviction *podEviction, err *BlockedError) {
 	after := max(d.retryDelay(eviction.tries), time.Duration(err.RetryAfter))
 	if d.policy.ruleForNamespace(eviction.pod.Namespace).Action == Delete {
-		eviction.method, after = methodDelete, 0
+		eviction.method = methodDelete
+		after = 0
 	}
 	eviction.scheduleRetry(err, after)
 }

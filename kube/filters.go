@@ -73,20 +73,20 @@ func (p Policy) evictionRefusalReason(pod Pod) string {
 // wouldReturnAfterEviction reports whether the pod would be recreated on the node after every
 // eviction, because it ignores the cordon and its controller created it after the cordon. Server
 // timestamps have a resolution of one second, so the same second counts as after.
-func wouldReturnAfterEviction(pod Pod, on Node) bool {
-	if !on.Unschedulable || pod.ControlledBy() == nil {
+func wouldReturnAfterEviction(pod Pod, node Node) bool {
+	if !node.Unschedulable || pod.ControlledBy() == nil {
 		return false
 	}
 	if isDaemonSetPod(pod) {
 		return true
 	}
-	createdAfterCordon := !on.CordonedAt.IsZero() && !pod.Created.Before(on.CordonedAt)
+	createdAfterCordon := !node.CordonedAt.IsZero() && !pod.Created.Before(node.CordonedAt)
 	return pod.ToleratesCordon && createdAfterCordon
 }
 
 // shouldSkipStrandedPod reports whether [SkipStrandedPods] applies to the pod. The zero Node stands
 // for a deleted Node.
-func (o options) shouldSkipStrandedPod(pod Pod, on Node) bool {
+func (o options) shouldSkipStrandedPod(pod Pod, node Node) bool {
 	grace := pod.GracePeriod
 	if g := o.policy.gracePeriodOverride(); g != nil {
 		grace = *g
@@ -94,9 +94,11 @@ func (o options) shouldSkipStrandedPod(pod Pod, on Node) bool {
 	if !o.skipStranded || pod.Deleting.IsZero() || time.Since(pod.Deleting) <= grace {
 		return false
 	}
-	return !slices.ContainsFunc(on.Conditions, func(c Condition) bool {
+
+	isKubeletReporting := slices.ContainsFunc(node.Conditions, func(c Condition) bool {
 		return c.Type == "Ready" && c.Status != "Unknown"
 	})
+	return !isKubeletReporting
 }
 
 // isDaemonSetPod reports whether an apps/v1 DaemonSet controls the pod. kubectl uses the same test.

@@ -100,12 +100,13 @@ func (h *hold) isReleasedBy(covering []PodDisruptionBudget, pod Pod) bool {
 	if len(covering) != 1 {
 		return len(covering) == 0
 	}
+
 	b := covering[0]
 	// A concurrent drain can use up each allowed disruption between two of our reads, so that
 	// Allowed is always 0. Only the changing resource version shows that the budget is allowing
 	// evictions.
-	isInUse := len(h.budgets) == 1 && h.budgets[0].Version != b.Version &&
-		min(h.budgets[0].Healthy, b.Healthy) >= b.Desired && !b.toStatus().NeverAllows
+	hasChanged := len(h.budgets) == 1 && h.budgets[0].Version != b.Version
+	isInUse := hasChanged && min(h.budgets[0].Healthy, b.Healthy) >= b.Desired && !b.toStatus().NeverAllows
 	return b.Allowed > 0 || !b.evictionCountsAgainstBudget(pod) || isInUse
 }
 
@@ -118,6 +119,7 @@ func (d *drainer) isHeld(eviction *podEviction) bool {
 		if h.budgets == nil || !h.permanentSince.IsZero() {
 			return true
 		}
+
 		b := h.budgets[0]
 		if b.toStatus().NeverAllows {
 			// The eviction will be rejected, but a webhook such as Strimzi's Drain Cleaner sees the
@@ -148,6 +150,7 @@ func (d *drainer) checkNotBlocked(limit time.Duration) error {
 	if !d.holdWhileBlocked {
 		return nil
 	}
+
 	var blockers []Blocker
 	for _, eviction := range d.order {
 		h := d.holds[eviction]

@@ -59,7 +59,8 @@ func newOptions(ctx context.Context, opts []Option, timeout time.Duration) optio
 	o := applyOptions(opts)
 	owner := defaultOwner
 	if e, ok := lifecycle.ExecutionFrom(ctx); ok {
-		owner, o.epoch = e.Run, e.Epoch
+		owner = e.Run
+		o.epoch = e.Epoch
 	}
 	o.owner = cmp.Or(o.owner, owner)
 	o.timeout = cmp.Or(o.timeout, timeout)

@@ -128,7 +128,8 @@ func predictPod(pod Pod, n Node, o options) PodPrediction {
 	p := PodPrediction{Pod: pod.Ref(), Owner: controllerName(pod), MustFinish: o.policy.mustFinishReason(pod) != ""}
 	p.Action, p.Reason = o.policy.classifyPod(pod)
 	if p.Action == BehaviorWait && o.shouldSkipStrandedPod(pod, n) {
-		p.Action, p.Reason = BehaviorSkip, "its grace period is over, and its kubelet has stopped reporting"
+		p.Action = BehaviorSkip
+		p.Reason = "its grace period is over, and its kubelet has stopped reporting"
 	}
 
 	p.Stuck = !pod.Deleting.IsZero() && time.Since(pod.Deleting) > pod.GracePeriod+extraGrace
@@ -192,10 +193,12 @@ func (p *PodPrediction) markIfBudgetBlocked(
 
 	switch {
 	case len(covering) > 1:
-		p.Blocked, p.Reason = true, describeOverlappingBudgets(p.Budgets)
+		p.Blocked = true
+		p.Reason = describeOverlappingBudgets(p.Budgets)
 	case len(covering) == 1 && covering[0].evictionCountsAgainstBudget(pod):
 		if n := evictions[pod.Namespace+"/"+covering[0].Name]; covering[0].Allowed < n {
-			p.Blocked, p.Reason = true, p.Budgets[0].describeWithAdvice()
+			p.Blocked = true
+			p.Reason = p.Budgets[0].describeWithAdvice()
 			if n > 1 {
 				p.Reason = fmt.Sprintf("%d pods on this node share one budget: %s", n, p.Reason)
 			}
@@ -203,7 +206,8 @@ func (p *PodPrediction) markIfBudgetBlocked(
 	}
 
 	if rule := policy.ruleForNamespace(pod.Namespace); p.Blocked && rule.Action == Delete {
-		p.Action, p.Blocked = BehaviorDelete, false
+		p.Action = BehaviorDelete
+		p.Blocked = false
 		p.Reason += "; the drain policy deletes the pod anyway: " + rule.Reason
 	}
 	p.NeedsAttention = p.Blocked && !hasCustomOwner(pod) &&

@@ -137,23 +137,19 @@ func findRejoinedNode(ctx context.Context, api Nodes, snapshot NodeSnapshot) (n 
 func (s NodeSnapshot) buildRestorePatch(n Node) (*NodePatch, []string) {
 	p := &NodePatch{}
 	var names []string
-	addMissing := func(kind string, had, has map[string]string, patch *map[string]*string) {
-		for _, key := range sortedKeys(had) {
-			if _, ok := has[key]; ok {
-				continue
-			}
-			if *patch == nil {
-				*patch = map[string]*string{}
-			}
-			(*patch)[key] = new(had[key])
-			names = append(names, kind+" "+key)
+
+	p.Labels = missingEntries(s.Labels, n.Labels)
+	for _, key := range sortedKeys(p.Labels) {
+		names = append(names, "label "+key)
+	}
+
+	if ready, _ := n.Ready(); ready { // by then, the node's agents have written their annotations
+		p.Annotations = missingEntries(s.restorableAnnotations(), n.Annotations)
+		for _, key := range sortedKeys(p.Annotations) {
+			names = append(names, "annotation "+key)
 		}
 	}
 
-	addMissing("label", s.Labels, n.Labels, &p.Labels)
-	if ready, _ := n.Ready(); ready { // by then, the node's agents have written their annotations
-		addMissing("annotation", s.restorableAnnotations(), n.Annotations, &p.Annotations)
-	}
 	if taints := s.missingTaints(n); len(taints) > 0 {
 		p.Taints = new(slices.Concat(n.Taints, taints))
 		for _, t := range taints {
@@ -172,6 +168,20 @@ func (s NodeSnapshot) buildRestorePatch(n Node) (*NodePatch, []string) {
 		}
 	}
 	return p, names
+}
+
+// missingEntries returns a patch with the saved entries whose keys are not in current, or nil.
+func missingEntries(saved, current map[string]string) map[string]*string {
+	patch := map[string]*string{}
+	for key, value := range saved {
+		if _, ok := current[key]; !ok {
+			patch[key] = new(value)
+		}
+	}
+	if len(patch) == 0 {
+		return nil
+	}
+	return patch
 }
 
 // restorableAnnotations returns the annotations to restore. It omits those in which node agents,

@@ -2,8 +2,6 @@ package kube
 
 import (
 	"context"
-	"encoding/json"
-	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -18,11 +16,21 @@ const callTimeout = 30 * time.Second
 
 const waitForServer = "the Kubernetes API to respond"
 
+// maxConflicts limits how often a change starts over because another client wrote first.
+const maxConflicts = 10
+
 // callWithTimeout calls f once, limited by callTimeout.
 func callWithTimeout[T any](ctx context.Context, f func(context.Context) (T, error)) (T, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	return f(ctx)
+}
+
+// writeWithTimeout is callWithTimeout for a request without a result.
+func writeWithTimeout(ctx context.Context, write func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	return write(ctx)
 }
 
 // retryRead retries a read until it succeeds, fails permanently, or ctx ends.
@@ -84,7 +92,6 @@ func patchNodeWithRetry(
 	ctx context.Context, api Nodes, node string, o options, f func(Node) (*NodePatch, error),
 ) (Node, error) {
 	defer lifecycle.NotifyWaitEnded(ctx, waitForServer)
-	const maxConflicts = 10
 	conflicts := 0
 	var last error
 	for tries := 1; ; tries++ {
@@ -120,42 +127,12 @@ func patchNodeWithRetry(
 	}
 }
 
-// decodedObject is an object's metadata with the fields that the caller needs.
-type decodedObject[T any] struct {
-	Meta
-	body T
-}
-
-// readObjects reads objects once and decodes their JSON.
-func readObjects[T any](ctx context.Context, api Objects, q ObjectQuery) ([]decodedObject[T], error) {
-	objects, err := callWithTimeout(ctx, func(ctx context.Context) ([]Object, error) { return api.Objects(ctx, q) })
-	if err != nil {
-		return nil, err
-	}
-	list := make([]decodedObject[T], len(objects))
-	for i, o := range objects {
-		list[i].Meta = o.Meta
-		if err := json.Unmarshal(o.JSON, &list[i].body); err != nil {
-			return nil, fmt.Errorf("cannot decode %s %s: %w", q.Resource, o.Name, err)
-		}
-	}
-	return list, nil
-}
-
 func sortedKeys[V any](m map[string]V) []string { return slices.Sorted(maps.Keys(m)) }
-
-// writeWithTimeout is callWithTimeout for a request without a result.
-func writeWithTimeout(ctx context.Context, write func(context.Context) error) error {
-	ctx, cancel := context.WithTimeout(ctx, callTimeout)
-	defer cancel()
-	return write(ctx)
-}
 
 // retryChange retries change after a Conflict, a lost response or a temporary failure. change must
 // read before it writes, so that it does not repeat a request that has already taken effect.
 func retryChange(ctx context.Context, o options, change func() error) error {
 	defer lifecycle.NotifyWaitEnded(ctx, waitForServer)
-	const maxConflicts = 10
 	var last error
 	for tries := 1; ; tries++ {
 		err := change()

@@ -36,7 +36,8 @@ func ParseSelector(text string) (*Selector, error) {
 			return nil, lifecycle.Invalid.Errorf("invalid label selector %.200q: specify one such as app=backup", text)
 		}
 
-		negation, key, operator, values, comma := m[1], m[2], m[3]+m[5], m[4]+m[6], m[7]
+		negation, key, comma := m[1], m[2], m[7]
+		operator, values := m[3]+m[5], m[4]+m[6] // either the comparison or the set has matched
 		r := Requirement{Key: key, Operator: selectorOperators[negation+operator]}
 		if operator != "" {
 			for value := range strings.SplitSeq(values, ",") {

@@ -69,6 +69,7 @@ func newNodeSnapshot(n Node, o options) NodeSnapshot {
 func (s NodeSnapshot) SameMetadata(other NodeSnapshot) bool {
 	return maps.Equal(s.Labels, other.Labels) &&
 		maps.Equal(s.restorableAnnotations(), other.restorableAnnotations()) &&
+		// An empty Node is missing every taint that would be restored.
 		slices.Equal(s.missingTaints(Node{}), other.missingTaints(Node{}))
 }
 

@@ -137,7 +137,8 @@ func (d *drainer) relistIfDue(ctx context.Context) (empty bool, err error) {
 		d.backOffRelist()
 		return false, keepOnlyPermanentError(ctx, err)
 	}
-	d.listWanted, d.listedAt = false, now
+	d.listWanted = false
+	d.listedAt = now
 	d.reconcilePodList(list.Pods)
 	if len(d.unfinished) > 0 {
 		return false, d.blockedError(d.unfinished)
@@ -201,10 +202,12 @@ func (d *drainer) reconcilePodList(pods []Pod) {
 	for _, eviction := range d.order {
 		switch {
 		case eviction.state == stateMaybeGone && eviction.terminating:
-			eviction.state, eviction.method = stateTerminating, methodEvict
+			eviction.state = stateTerminating
+			eviction.method = methodEvict
 		case eviction.state == stateMaybeGone, eviction.state == stateTerminating && !eviction.terminating:
 			// The pod was reported as gone, or its eviction was accepted but had no effect.
-			eviction.state, eviction.nextAttempt = stateWaiting, time.Now().Add(d.retryDelay(eviction.tries))
+			eviction.state = stateWaiting
+			eviction.nextAttempt = time.Now().Add(d.retryDelay(eviction.tries))
 		}
 	}
 }
