@@ -36,46 +36,46 @@ func newBatcher(linger func() time.Duration) *batcher {
 // Because the call starts after every node has joined, no node gets a stale response.
 func (b *batcher) joinBatchAndWait(ctx context.Context, key, node string, f func([]string) (any, error)) (*batch, int) {
 	b.mu.Lock()
-	own := b.open[key]
-	if own == nil {
-		own = &batch{done: make(chan struct{}), err: lifecycle.Internal.Errorf("the call %q panicked", key)}
-		b.open[key] = own
+	joined := b.open[key]
+	if joined == nil {
+		joined = &batch{done: make(chan struct{}), err: lifecycle.Internal.Errorf("the call %q panicked", key)}
+		b.open[key] = joined
 	}
-	i := len(own.nodes)
-	own.nodes = append(own.nodes, node)
+	i := len(joined.nodes)
+	joined.nodes = append(joined.nodes, node)
 	b.mu.Unlock()
 
 	if i > 0 {
-		<-own.done // all runs of an owner end with the same context
-		return own, i
+		<-joined.done // all runs of an owner end with the same context
+		return joined, i
 	}
 
-	defer close(own.done)
+	defer close(joined.done)
 	_ = clock.Sleep(ctx, b.linger())
 	b.mu.Lock()
 	delete(b.open, key)
 	b.mu.Unlock()
-	own.results, own.err = f(own.nodes)
-	return own, i
+	joined.results, joined.err = f(joined.nodes)
+	return joined, i
 }
 
 // batchUpdate calls f once for all nodes that use the same key at about the same time.
 func (b *batcher) batchUpdate(ctx context.Context, key, node string, f func(nodes []string) error) error {
-	own, _ := b.joinBatchAndWait(ctx, key, node, func(nodes []string) (any, error) { return nil, f(nodes) })
-	return own.err
+	joined, _ := b.joinBatchAndWait(ctx, key, node, func(nodes []string) (any, error) { return nil, f(nodes) })
+	return joined.err
 }
 
 // queryNodeInBatch is like [batcher.batchUpdate], for a function that returns one result per node.
 func queryNodeInBatch[T any](
 	ctx context.Context, b *batcher, key, node string, f func([]string) ([]T, error),
 ) (v T, err error) {
-	own, i := b.joinBatchAndWait(ctx, key, node, func(nodes []string) (any, error) { return f(nodes) })
-	results, _ := own.results.([]T)
+	joined, i := b.joinBatchAndWait(ctx, key, node, func(nodes []string) (any, error) { return f(nodes) })
+	results, _ := joined.results.([]T)
 	switch {
-	case own.err != nil:
-		return v, own.err
-	case len(results) != len(own.nodes):
-		return v, lifecycle.Internal.Errorf("%d responses for %d nodes", len(results), len(own.nodes))
+	case joined.err != nil:
+		return v, joined.err
+	case len(results) != len(joined.nodes):
+		return v, lifecycle.Internal.Errorf("%d responses for %d nodes", len(results), len(joined.nodes))
 	}
 	return results[i], nil
 }

@@ -27,7 +27,7 @@ func (s Session) concludeNode(all rollout.Progress, run journal.Status) rollout.
 	}
 	for _, step := range []string{stepResume, stepCleanUp} {
 		switch final := stepResultOf[finalState](run, step); {
-		case final.Reason == "":
+		case final.Reason == "": // the node is in service
 		case final.IsCause:
 			notes = append(notes, "stays out of service")
 		default:

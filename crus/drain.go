@@ -42,10 +42,14 @@ func (n *nodeRun) drainAndAwaitTurn(ctx context.Context) error {
 	if later != "" {
 		return deferUnlessTouched(ctx, Exception{Node: n.name, Condition: superseded, Excluded: true, Detail: later})
 	}
+	return n.awaitTurn(ctx)
+}
 
+// awaitTurn keeps the node drained while the scheduler allows it, until the node gets a boot slot.
+func (n *nodeRun) awaitTurn(ctx context.Context) error {
 	// An earlier attempt may have broken the node. Deferring it as dead would hide the failure.
 	isRetry := lifecycle.StepBegan(ctx, stepReboot)
-	var busyFrom, unreachableFrom time.Duration
+	var busyFrom, unreachableFrom time.Duration // the values of waited when each period began
 	return n.pollUntil(ctx, "a free boot slot", func(ctx context.Context, waited time.Duration) (string, error) {
 		isPaused, stopErr := n.scheduler.pauseAndStopState()
 		if stopErr != nil {
@@ -59,10 +63,10 @@ func (n *nodeRun) drainAndAwaitTurn(ctx context.Context) error {
 		if !state.isUnreachable() {
 			unreachableFrom = waited
 		}
-		e := n.classifyAtTurn(state, waited-unreachableFrom)
-		mayHideFailure := isRetry && e.Condition == Dead
-		if e.Excluded && !isPaused && !mayHideFailure {
-			return "", deferUnlessTouched(ctx, e)
+		exception := n.classifyAtTurn(state, waited-unreachableFrom)
+		mayHideFailure := isRetry && exception.Condition == Dead
+		if exception.Excluded && !isPaused && !mayHideFailure {
+			return "", deferUnlessTouched(ctx, exception)
 		}
 
 		switch {
@@ -188,10 +192,11 @@ func (n *nodeRun) ensureDrainedAndIdle(
 		if state.Down && state.Reason != "" { // keep the reason for which the node was set down
 			reason = state.Reason
 		}
-		if err = n.drainInWLM(ctx, reason); err == nil {
-			n.drainedSince = time.Now()
+		if err := n.drainInWLM(ctx, reason); err != nil {
+			return "draining", permanentIfRejected(err)
 		}
-		return "draining", permanentIfRejected(err)
+		n.drainedSince = time.Now()
+		return "draining", nil
 	case !state.Idle:
 		return "not idle: " + state.describeWithJobs(isHung), nil
 	case time.Since(n.drainedSince) < n.SettleTime:

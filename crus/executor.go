@@ -20,7 +20,7 @@ type sessionExecutor struct {
 	Session
 	scheduler *scheduler
 	batcher   *batcher
-	starts    slots.Pool           // see BootTraits.StartLimiter
+	starts    slots.Pool           // limits concurrent calls to Boot.Start
 	excluded  map[string]Exception // the nodes that the selection skipped or deferred
 	requestID string               // for Boot; unique per owner, so that a retried node is rebooted again
 	firstBoot atomic.Int64         // duration of the first boot that this owner has seen

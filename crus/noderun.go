@@ -61,7 +61,7 @@ type turn struct {
 // verifiedBoot is the evidence of a node's new boot.
 type verifiedBoot struct {
 	Booted       time.Time `json:"booted"`
-	WasInService bool      `json:"wasInService,omitempty"` // see raceWarning
+	WasInService bool      `json:"wasInService,omitempty"` // the reboot may have killed a job
 	// DroppedReason is the reason for someone else's drain, if the workload manager dropped it
 	// during the boot.
 	DroppedReason string `json:"droppedReason,omitempty"`
@@ -85,7 +85,7 @@ type nodeRun struct {
 	releaseStart func() // frees the slot from takeStartSlot; nil if none is held
 
 	replacedReason  string // the workload manager's reason, before drainAgain replaced it
-	completingJobs  string // see trackCompletingJobs
+	completingJobs  string // the IDs of the jobs that were COMPLETING at the last poll
 	completingSince time.Time
 }
 
@@ -167,16 +167,19 @@ func (n *nodeRun) readWLMState(ctx context.Context) (Node, error) {
 	state, err := queryNodeInBatch(ctx, n.batcher, "read", n.name, func(nodes []string) ([]Node, error) {
 		return n.WLM.NodeStates(ctx, nodes)
 	})
-	switch {
-	case err != nil:
-	case state.State == "":
-		err = permanentErrorf(lifecycle.NotFound, "the workload manager no longer knows the node")
-	case state.Drained || state.Down:
+	if err != nil {
+		return state, err
+	}
+	if state.State == "" {
+		return state, permanentErrorf(lifecycle.NotFound, "the workload manager no longer knows the node")
+	}
+
+	if state.Drained || state.Down {
 		n.lastReason = cmp.Or(state.GivenReason(), n.lastReason)
-	default:
+	} else {
 		n.lastReason = ""
 	}
-	return state, err
+	return state, nil
 }
 
 func (n *nodeRun) drainInWLM(ctx context.Context, reason string) error {
@@ -198,6 +201,12 @@ func (n *nodeRun) wakeOnce(ctx context.Context, state Node) error {
 	n.wasWoken = err == nil
 	return err
 }
+
+// The values of isMember in setGroupMembership.
+const (
+	inGroup    = true
+	notInGroup = false
+)
 
 // setGroupMembership adds the node to a group or removes it. It does nothing if label is empty.
 func (n *nodeRun) setGroupMembership(ctx context.Context, label string, isMember bool) error {

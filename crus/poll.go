@@ -40,16 +40,18 @@ type waitCondition func(ctx context.Context, waited time.Duration) (waitReason s
 func (n *nodeRun) pollUntil(ctx context.Context, what string, cond waitCondition) error {
 	defer lifecycle.NotifyWaitEnded(ctx, what)
 	execution, _ := lifecycle.ExecutionFrom(ctx)
+
 	var waited, outage time.Duration
-	for reported := ""; ; {
+	reported := ""
+	for {
 		began := time.Now()
 		if err := interruptIfRequested(ctx); err != nil {
 			return err
 		}
 
 		waitReason, err := cond(ctx, waited)
-		if f, ok := errors.AsType[permanentError](err); ok {
-			return f.error
+		if permanent, ok := errors.AsType[permanentError](err); ok {
+			return permanent.error
 		}
 		switch {
 		case err == nil && waitReason == "":
@@ -68,19 +70,24 @@ func (n *nodeRun) pollUntil(ctx context.Context, what string, cond waitCondition
 			lifecycle.NotifyWaiting(ctx, what, waitReason)
 		}
 
-		now := time.Now()
-		interval := n.pollInterval()
-		if execution.Step == stepDrain {
-			interval *= n.scheduler.drainPollFactor()
-		}
-		_ = clock.Sleep(ctx, now.Truncate(interval).Add(interval).Sub(now))
-
-		outage += time.Since(began)
-		if err == nil {
+		n.sleepUntilNextPoll(ctx, execution.Step)
+		if err != nil {
+			outage += time.Since(began)
+		} else {
 			waited += time.Since(began)
 			outage = 0
 		}
 	}
+}
+
+// sleepUntilNextPoll sleeps until the next multiple of the polling interval, or until ctx ends.
+func (n *nodeRun) sleepUntilNextPoll(ctx context.Context, step string) {
+	now := time.Now()
+	interval := n.pollInterval()
+	if step == stepDrain {
+		interval *= n.scheduler.drainPollFactor()
+	}
+	_ = clock.Sleep(ctx, now.Truncate(interval).Add(interval).Sub(now))
 }
 
 // interruptIfRequested returns an error if a request, such as a cancel or a stop, should end the

@@ -91,7 +91,10 @@ func probeWithRetries(
 	for attempt := 1; ; attempt++ {
 		err := guard.CallContext(ctx, name, func() error { return probe(ctx) })
 		isLast := attempt == probeAttempts || guard.Exited(ctx) != nil
-		if err == nil || isLast || clock.Sleep(ctx, probeRetryDelay) != nil {
+		if err == nil {
+			return nil
+		}
+		if isLast || clock.Sleep(ctx, probeRetryDelay) != nil {
 			return err
 		}
 	}

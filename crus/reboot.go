@@ -63,14 +63,16 @@ func (n *nodeRun) freeStartSlot() {
 
 func (n *nodeRun) ensureRebootRequested(ctx context.Context) error {
 	n.scheduler.setNodePhase(n.name, booting)
-	if err := n.setGroupMembership(ctx, n.UpgradingLabel, true); err != nil {
+	if err := n.setGroupMembership(ctx, n.UpgradingLabel, inGroup); err != nil {
 		return err
 	}
 
 	execution, _ := lifecycle.ExecutionFrom(ctx)
-	mayBeRequested, isInherited := execution.Begun, execution.Begun
+	mayBeRequested := execution.Begun
+	isInherited := execution.Begun // an earlier owner's attempt has not been checked yet
 	return n.pollUntil(ctx, "the boot service", func(ctx context.Context, waited time.Duration) (string, error) {
 		defer n.freeStartSlot() // a node that has picked up a job must not hold up the others
+
 		var status BootStatus
 		var err error
 		if mayBeRequested {
@@ -181,7 +183,7 @@ func (n *nodeRun) startReboot(ctx context.Context) error {
 // return nodes to service.
 func (n *nodeRun) awaitBoot(ctx context.Context) error {
 	n.scheduler.setNodePhase(n.name, booting)
-	var doneFrom time.Duration
+	var doneFrom time.Duration // the value of waited when the boot service finished
 	return n.pollUntil(ctx, "the boot", func(ctx context.Context, waited time.Duration) (string, error) {
 		state, readErr := n.readWLMState(ctx)
 		if readErr == nil { // do this even if the boot service is unreachable
@@ -236,15 +238,15 @@ func (n *nodeRun) recordBoot(ctx context.Context, state Node) {
 // keepDrainedAndAwake drains or wakes a booting node again if something else has resumed it or
 // powered it down. It abandons the reboot if a job has started on the node.
 func (n *nodeRun) keepDrainedAndAwake(ctx context.Context, state Node) error {
-	var err error
+	var drainErr error
 	if !state.Drained {
-		err = n.drainAgain(ctx, state)
+		drainErr = n.drainAgain(ctx, state)
 	}
 	if state.Busy && !state.Booted.IsZero() && !hasRebooted(ctx, state) {
-		return jobStartedError()
+		return jobStartedError() // takes precedence over drainErr, which would only be retried
 	}
-	if err != nil {
-		return err
+	if drainErr != nil {
+		return drainErr
 	}
 	if !state.Asleep {
 		return nil
@@ -290,21 +292,23 @@ func (n *nodeRun) cancelReboot(ctx context.Context) (isTouched bool, err error) 
 		settle = withdrawalSettles * n.SettleTime
 	}
 
-	err = n.reconcileUntilStable(ctx, "the reboot request to be canceled",
-		settle, func(ctx context.Context) (string, error) {
-			err := n.batcher.batchUpdate(ctx, "cancel "+id, n.name, func(nodes []string) error {
-				return n.Boot.Cancel(ctx, id, nodes)
-			})
-			if err != nil {
-				return "", err
-			}
-			status, err := n.readBootStatus(ctx)
-			if status.State == BootRunning {
-				return "boot service: " + status.Message, nil
-			}
-			isTouched = isTouched || status.State == BootDone || status.State == BootFailed
-			return "", err
+	cancelAndCheck := func(ctx context.Context) (string, error) {
+		err := n.batcher.batchUpdate(ctx, "cancel "+id, n.name, func(nodes []string) error {
+			return n.Boot.Cancel(ctx, id, nodes)
 		})
+		if err != nil {
+			return "", err
+		}
+
+		status, err := n.readBootStatus(ctx)
+		if status.State == BootRunning {
+			return "boot service: " + status.Message, nil
+		}
+		isTouched = isTouched || status.State == BootDone || status.State == BootFailed
+		return "", err
+	}
+
+	err = n.reconcileUntilStable(ctx, "the reboot request to be canceled", settle, cancelAndCheck)
 	if err != nil {
 		return true, lifecycle.KindOf(err).Errorf("the node may still be rebooted; withdraw the request %s "+
 			"before you resume the node: %w", id, err)

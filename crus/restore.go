@@ -16,23 +16,23 @@ import (
 func (n *nodeRun) reconcileUntilStable(
 	ctx context.Context, what string, settle time.Duration, fix func(context.Context) (string, error),
 ) error {
-	var since time.Time
+	var stableSince time.Time
 	return n.pollUntil(ctx, what, func(ctx context.Context, waited time.Duration) (string, error) {
 		waitReason, err := fix(ctx)
 		switch {
 		case err != nil:
-			since = time.Time{}
+			stableSince = time.Time{}
 			return waitReason, err
 		case waitReason != "" && waited >= n.ReadyTimeout:
 			return "", permanentErrorf(lifecycle.Timeout, "timed out after %v waiting for %s: %s",
 				n.ReadyTimeout, what, waitReason)
 		case waitReason != "":
-			since = time.Time{}
+			stableSince = time.Time{}
 			return waitReason, nil
-		case since.IsZero():
-			since = time.Now()
+		case stableSince.IsZero():
+			stableSince = time.Now()
 		}
-		if time.Since(since) < settle {
+		if time.Since(stableSince) < settle {
 			return "confirming", nil
 		}
 		return "", nil
@@ -119,7 +119,7 @@ func (n *nodeRun) restoreStateAndGroups(ctx context.Context) (err error) {
 	// Leave the upgrading group before joining the failed group, because they may be mutually
 	// exclusive. A node whose reboot was withdrawn may be a member too.
 	if isRequested || journal.LastRecord(ctx, stepDrain).Outcome == lifecycle.OutcomeDone {
-		err = errors.Join(err, n.setGroupMembership(ctx, n.UpgradingLabel, false))
+		err = errors.Join(err, n.setGroupMembership(ctx, n.UpgradingLabel, notInGroup))
 	}
 	if isUpgraded || isTouched || cause != lifecycle.Canceled { // an earlier attempt may have failed
 		err = errors.Join(err, n.setGroupMembership(ctx, n.FailedLabel, !isUpgraded))
@@ -133,7 +133,7 @@ func (n *nodeRun) addToFailedGroupUnlessCurrent(ctx context.Context, exclusion E
 	if exclusion.Condition == Current || exclusion.Condition == superseded {
 		return nil
 	}
-	return n.setGroupMembership(ctx, n.FailedLabel, true)
+	return n.setGroupMembership(ctx, n.FailedLabel, inGroup)
 }
 
 // firstFailureKind returns the error kind of the first failed step, or Canceled if no step failed.
@@ -162,7 +162,7 @@ func (n *nodeRun) failureMark(ctx context.Context) string {
 // restoreOrMarkFailed sets the final state of a node that was not upgraded. It preserves drains set
 // by other users.
 func (n *nodeRun) restoreOrMarkFailed(ctx context.Context, isTouched bool) error {
-	earlier := loadStepResult[turn](ctx, stepDrain).Reason
+	earlierReason := loadStepResult[turn](ctx, stepDrain).Reason
 	first := loadStepResult[firstState](ctx, stepRecord)
 	isRequested := journal.LastRecord(ctx, stepReboot).Outcome == lifecycle.OutcomeDone
 	mark := n.failureMark(ctx)
@@ -185,8 +185,8 @@ func (n *nodeRun) restoreOrMarkFailed(ctx context.Context, isTouched bool) error
 			needsMark := isOurDrain || !state.Drained || hasOldMark
 			hasAddedDrain := first.IsOnlyDown && state.Down && state.Drained && reason == first.Reason
 			switch {
-			case earlier != "" && !state.Drained && !state.Down:
-				return "draining as before", n.drainInWLM(ctx, earlier)
+			case earlierReason != "" && !state.Drained && !state.Down:
+				return "draining as before", n.drainInWLM(ctx, earlierReason)
 			case isTouched && needsMark:
 				err := n.batcher.batchUpdate(ctx, "fail "+mark, n.name, func(nodes []string) error {
 					return n.WLM.Fail(ctx, nodes, mark)

@@ -264,7 +264,7 @@ func (sc *scheduler) syncWithRollout(progress rollout.Progress) (waiting []int) 
 			if h.Outcome == lifecycle.OutcomeFailed {
 				failed++
 			}
-		case sc.isExcluded(i, *h):
+		case sc.isExcluded(i, *h): // needs no admission
 		case !h.Started:
 			sc.setPhaseLocked(i, inactive)
 			if !h.Held {
@@ -286,7 +286,7 @@ func (sc *scheduler) syncWithRollout(progress rollout.Progress) (waiting []int) 
 		sc.stopErr = lifecycle.Canceled.Errorf("not rebooted: the session has halted")
 	}
 	if sc.isPaused || sc.stopErr != nil {
-		notStarted, waiting = nil, nil
+		return nil
 	}
 	return append(waiting, notStarted...)
 }
@@ -371,7 +371,9 @@ func (sc *scheduler) mayKeepDrained(state Node, hasOurDrain bool) bool {
 func (sc *scheduler) drainPollFactor() time.Duration {
 	sc.mu.Lock()
 	defer sc.mu.Unlock()
-	return time.Duration(min(6, 1+(sc.count[returned]+sc.count[draining]+sc.count[drained])/1000))
+
+	waiting := sc.count[returned] + sc.count[draining] + sc.count[drained]
+	return time.Duration(min(6, 1+waiting/1000))
 }
 
 // pauseAndStopState returns whether the session is paused and, if it is stopping, why.

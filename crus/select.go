@@ -126,7 +126,7 @@ func (s Session) resolve(ctx context.Context) (Selection, error) {
 			selection.Exceptions = append(selection.Exceptions, e)
 		}
 		switch {
-		case e.Excluded:
+		case e.Excluded: // not upgraded
 		case state.isOutOfService() || e.Condition == Unhealthy:
 			last = append(last, state.Name)
 		default:
@@ -180,30 +180,33 @@ func (s Selection) nothingToUpgradeError() error {
 		strings.Join(remedies, ", or "))
 }
 
-// classify returns the node's Exception, whose Condition is empty for an ordinary node. response
+// classify returns the node's Exception, whose Condition is empty for an ordinary node. probed
 // comes from probeNode and is zero if the node was not probed.
-func (s Session) classify(state Node, response probeResult) Exception {
+func (s Session) classify(state Node, probed probeResult) Exception {
 	e := Exception{Node: state.Name}
 	if state.isOutOfService() || state.Asleep {
 		e.Detail = state.describeWithJobs(false)
 	}
-	if response.fault != nil {
-		e.Detail = strings.TrimPrefix(e.Detail+"; "+response.fault.Error(), "; ")
+	if probed.fault != nil {
+		e.Detail = strings.TrimPrefix(e.Detail+"; "+probed.fault.Error(), "; ")
 	}
 
 	isDead := state.Down && !state.Responding && !state.Rebooting
 	switch {
 	case isDead && !state.hasFailureMark():
-		e.Condition, e.Excluded = Dead, true
+		e.Condition = Dead
+		e.Excluded = true
 	case state.Asleep && !s.Boot.Traits().PowersOn:
-		e.Condition, e.Excluded = Asleep, true
+		e.Condition = Asleep
+		e.Excluded = true
 	case state.hasFailureMark():
 		e.Condition = FailedBefore
-	case response.condition == Current:
-		e.Condition, e.Excluded = Current, true
+	case probed.condition == Current:
+		e.Condition = Current
+		e.Excluded = true
 	case state.isOutOfService():
 		e.Condition = OutOfService
-	case response.condition == Unhealthy:
+	case probed.condition == Unhealthy:
 		e.Condition = Unhealthy
 	case state.Asleep:
 		e.Condition = Asleep

@@ -178,12 +178,23 @@ func Run(ctx context.Context, s Session, opts ...lifecycle.Option) error {
 	}
 	err = jobs.Join(ctx, id)
 	status, readErr := jobs.Get(ctx, id)
+	err = withNodeList(err, status)
 
+	if lifecycle.KindOf(err).Temporary() && !s.isRetrySafe(ctx, jobs, id) {
+		err = lifecycle.Incomplete.Errorf("%w", err)
+	}
+	return lifecycle.Wrap(cmp.Or(err, readErr, status.Err()), "")
+}
+
+// withNodeList returns a [NodesError] if nodes have failed, or if the session has ended with
+// deferred nodes. Otherwise it returns err, the result of the job.
+func withNodeList(err error, status job.Status) error {
 	hasEnded := err == nil || lifecycle.StateOf(err) == lifecycle.StateDeferred
 	listed := &NodesError{Err: err, isComplete: hasEnded}
 	if hasEnded {
 		listed.Err = cmp.Or(status.Err(), err)
 	}
+
 	for _, h := range status.Hosts {
 		switch {
 		case h.State == job.HostDeferred:
@@ -192,15 +203,12 @@ func Run(ctx context.Context, s Session, opts ...lifecycle.Option) error {
 			listed.Failed = append(listed.Failed, h)
 		}
 	}
+
 	endedWithDeferred := hasEnded && len(listed.Deferred) > 0
 	if len(listed.Failed) > 0 || endedWithDeferred {
-		err = listed
+		return listed
 	}
-
-	if lifecycle.KindOf(err).Temporary() && !s.isRetrySafe(ctx, jobs, id) {
-		err = lifecycle.Incomplete.Errorf("%w", err)
-	}
-	return lifecycle.Wrap(cmp.Or(err, readErr, status.Err()), "")
+	return err
 }
 
 // isRetrySafe reports whether [Run] can be called again without rebooting any node a second time.
@@ -255,7 +263,8 @@ func Kind(template Session) job.Kind {
 		Journal: template.Journal, NeedsJournal: true,
 		Rollout: func(id string, spec Spec, selection Selection) (*rollout.Rollout, error) {
 			s := template
-			s.ID, s.Spec = id, spec
+			s.ID = id
+			s.Spec = spec
 			if name := s.missingTransportName(); name != "" {
 				return nil, lifecycle.NotFound.Errorf("this program has no %s for compute nodes", name)
 			}

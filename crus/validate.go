@@ -48,21 +48,31 @@ func (s Session) validateAndReadNodes(ctx context.Context) ([]Node, error) {
 			abbreviateList(unknown)))
 	}
 
+	if err := s.validateTemplate(ctx, nodes, problems); err != nil {
+		return nil, err
+	}
+	return states, problems.errOrNil()
+}
+
+// validateTemplate adds the template's problems. It returns an error only if it cannot check.
+func (s Session) validateTemplate(ctx context.Context, nodes []string, problems FieldErrors) error {
 	if s.Image == nil && s.UpgradeTemplateID != "" && s.Boot.Traits().IgnoresTemplate {
 		problems.addProblem("upgrade_template_id", "nothing would select or check the image: "+
 			"use $IMAGE in the reboot script, or add a check of the running image")
 	}
-	switch err := s.checkTemplateCanBoot(ctx, nodes); lifecycle.KindOf(err) {
-	case "":
+
+	err := s.checkTemplateCanBoot(ctx, nodes)
+	switch lifecycle.KindOf(err) {
+	case "": // no error
 	case lifecycle.NotFound:
 		problems.addProblem("upgrade_template_id",
 			fmt.Sprintf("there is no boot template %q: create it", s.UpgradeTemplateID))
 	case lifecycle.Invalid:
 		problems.addProblem("upgrade_template_id", err.Error())
 	default:
-		return nil, err
+		return err
 	}
-	return states, problems.errOrNil()
+	return nil
 }
 
 // checkTemplateCanBoot checks that the template will be able to boot each node when its turn comes.

@@ -7,43 +7,54 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// verifyImageAndHealth runs the site's checks while the node is still drained. Failures are retried
-// for a while, because a node registers before all of its services are up.
+// verifyImageAndHealth runs the site's checks, and keeps the node drained and awake meanwhile.
+// Failures are retried for HealthGrace, because a node registers before all of its services are up.
+// A node that is unreachable gets up to ReadyTimeout more.
 func (n *nodeRun) verifyImageAndHealth(ctx context.Context) error {
 	n.scheduler.setNodePhase(n.name, booting)
 	if n.Image == nil && n.Health == nil {
 		return nil
 	}
 
-	var graceFrom time.Duration
+	var graceFrom time.Duration // the value of waited when the node was last unreachable
 	return n.pollUntil(ctx, "the checks", func(ctx context.Context, waited time.Duration) (string, error) {
 		began := time.Now()
 		failure := n.runChecks(ctx)
-		if failure == nil || isPermanent(failure) || ctx.Err() != nil {
+		if failure == nil {
+			return "", nil
+		}
+		if isPermanent(failure) || ctx.Err() != nil {
 			return "", failure
 		}
-
 		waited += time.Since(began)
-		state, err := n.readWLMState(ctx)
-		isNotResponding := err == nil && !state.Responding
-		isUnreachable := lifecycle.KindOf(failure).Temporary() || isNotResponding
-		switch { // errors are ignored because the next poll retries the change
-		case err != nil:
-		case !state.Drained:
-			_ = n.drainInWLM(ctx, n.reasonToKeep(ctx))
-		case state.Asleep:
-			_ = n.wakeOnce(ctx, state)
-		}
 
+		isUnreachable := lifecycle.KindOf(failure).Temporary()
+		if state, err := n.readWLMState(ctx); err == nil { // otherwise the next poll tries again
+			isUnreachable = isUnreachable || !state.Responding
+			n.drainOrWakeIfNeeded(ctx, state)
+		}
 		if isUnreachable {
 			graceFrom = waited
 		}
+
 		isGraceOver := !isUnreachable && waited-graceFrom >= n.HealthGrace
-		if isGraceOver || waited >= n.ReadyTimeout+n.HealthGrace {
+		hasTimedOut := waited >= n.ReadyTimeout+n.HealthGrace
+		if isGraceOver || hasTimedOut {
 			return "", permanentError{failure}
 		}
-		return failure.Error(), nil
+		return failure.Error(), nil // keep waiting, with the failure as the reason
 	})
+}
+
+// drainOrWakeIfNeeded undoes a resume or a power-down that happened during the checks. It ignores
+// errors, because the next poll retries the change.
+func (n *nodeRun) drainOrWakeIfNeeded(ctx context.Context, state Node) {
+	switch {
+	case !state.Drained:
+		_ = n.drainInWLM(ctx, n.reasonToKeep(ctx))
+	case state.Asleep:
+		_ = n.wakeOnce(ctx, state)
+	}
 }
 
 // runChecks runs each check once.

@@ -120,12 +120,20 @@ func (c *client) checkTemplateCoversNodes(ctx context.Context, name string, xnam
 		}
 	}
 
+	return c.checkSetsCoverNodes(ctx, name, template.Sets, xnames)
+}
+
+// checkSetsCoverNodes returns an error if a node is in none of the template's boot sets.
+func (c *client) checkSetsCoverNodes(
+	ctx context.Context, template string, sets map[string]bootSet, xnames []string,
+) error {
 	var groups []string
 	covered := map[string]bool{}
-	for _, set := range template.Sets {
+	for _, set := range sets {
 		groups = append(groups, set.Groups...)
-		if c.cfg.Inventory == nil && len(set.Groups)+len(set.Roles) > 0 {
-			return nil
+		needsInventory := len(set.Groups) > 0 || len(set.Roles) > 0
+		if needsInventory && c.cfg.Inventory == nil {
+			return nil // the set is assumed to cover all nodes
 		}
 		nodes, err := c.listBootSetNodes(ctx, set)
 		if err != nil {
@@ -138,7 +146,7 @@ func (c *client) checkTemplateCoversNodes(ctx context.Context, name string, xnam
 
 	missing := slices.DeleteFunc(slices.Clone(xnames), func(x string) bool { return covered[x] })
 	if len(missing) > 0 {
-		return lifecycle.Invalid.Errorf("%w", &crus.UncoveredError{Template: name, Nodes: missing, Groups: groups})
+		return lifecycle.Invalid.Errorf("%w", &crus.UncoveredError{Template: template, Nodes: missing, Groups: groups})
 	}
 	return nil
 }
@@ -249,6 +257,9 @@ func (c *client) readComponents(ctx context.Context, xnames []string) (map[strin
 func (c *client) readSessionsByNode(ctx context.Context, id string, query url.Values) (map[string]session, error) {
 	var all []session
 	err := c.getJSON(ctx, "/v2/sessions", query, &all)
+	if err != nil {
+		return nil, err
+	}
 
 	byNode := map[string]session{}
 	for _, s := range all {
@@ -258,7 +269,7 @@ func (c *client) readSessionsByNode(ctx context.Context, id string, query url.Va
 			}
 		}
 	}
-	return byNode, err
+	return byNode, nil
 }
 
 // Status implements [crus.Boot]. BOS considers a node stable only if it reports the template's boot

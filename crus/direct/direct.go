@@ -85,7 +85,7 @@ type booter struct {
 	commands slots.Pool        // limits any caller of Start
 	wlmCalls chan struct{}     // a send takes a slot, a receive frees it
 
-	invalid error // the problem with Config.Script, if any
+	scriptErr error // the problem with Config.Script, if any
 }
 
 var _ crus.Boot = (*booter)(nil)
@@ -99,20 +99,20 @@ func New(cfg Config) crus.Boot {
 		cfg.Journal = journal.NewMemory()
 	}
 
-	var invalid error
+	var scriptErr error
 	switch {
 	case cfg.Script == "":
 	case cfg.Command != nil:
-		invalid = lifecycle.Invalid.Errorf("set Script or Command, not both")
+		scriptErr = lifecycle.Invalid.Errorf("set Script or Command, not both")
 	case cfg.Shell.Runner == nil:
-		invalid = lifecycle.Invalid.Errorf("Script needs a runner: set Shell")
+		scriptErr = lifecycle.Invalid.Errorf("Script needs a runner: set Shell")
 	default:
 		cfg.Command = cfg.Shell.rebootFunc(cfg.Script)
 	}
 
 	return &booter{
 		cfg: cfg, starts: crus.NewStartLimiter(MaxCommands), commands: make(slots.Pool, MaxCommands),
-		wlmCalls: make(chan struct{}, maxWLMCalls), invalid: invalid,
+		wlmCalls: make(chan struct{}, maxWLMCalls), scriptErr: scriptErr,
 	}
 }
 
@@ -159,8 +159,8 @@ func (b *booter) checkConfig(template string) error {
 	image, hasImage := b.cfg.Images[template]
 	hasBMCAndWLM := b.cfg.BMC != nil && b.cfg.WLM != nil
 	switch {
-	case b.invalid != nil:
-		return b.invalid
+	case b.scriptErr != nil:
+		return b.scriptErr
 	case b.cfg.Command == nil && b.cfg.Power == nil:
 		return lifecycle.Invalid.Errorf("no way to reboot a node is configured: set Script, Command or Power")
 	case b.cfg.Power != nil && !hasBMCAndWLM:
@@ -232,7 +232,7 @@ func (b *booter) runOrResumeReboot(ctx context.Context, run string, args rebootA
 	isOpen := status.State == lifecycle.StateOpen
 	isRetry := hasEndedInOutage(records)
 	if !isOpen && !isRetry && !errors.Is(err, lifecycle.NotFound) {
-		return err
+		return err // nil if the run has already ended
 	}
 
 	opts := []lifecycle.Option{engine.WithJournal(b.cfg.Journal)}
@@ -243,12 +243,7 @@ func (b *booter) runOrResumeReboot(ctx context.Context, run string, args rebootA
 			return err
 		}
 		defer release()
-		opts = append(opts, lifecycle.WithObserver(func(e lifecycle.Event) {
-			if e.Type == lifecycle.EventResult && e.Step == stepCommand { // the power cycle needs no slot
-				release()
-				slots.ReleaseEarly(ctx)
-			}
-		}))
+		opts = append(opts, lifecycle.WithObserver(releaseAfterCommand(ctx, release)))
 	}
 
 	planner := b.newPlanner(findFailedCommand(records))
@@ -258,12 +253,28 @@ func (b *booter) runOrResumeReboot(ctx context.Context, run string, args rebootA
 	if isRetry {
 		return engine.Retry(ctx, run, planner, opts...)
 	}
+	return b.runNewReboot(ctx, run, args, opts)
+}
 
+// releaseAfterCommand returns an observer that frees the slots of the booter and of the session
+// once the command has run, because the power cycle needs no slot.
+func releaseAfterCommand(ctx context.Context, release func()) lifecycle.Observer {
+	return func(e lifecycle.Event) {
+		if e.Type == lifecycle.EventResult && e.Step == stepCommand {
+			release()
+			slots.ReleaseEarly(ctx)
+		}
+	}
+}
+
+// runNewReboot records the node's last boot script fetch in a new plan, and runs the plan.
+func (b *booter) runNewReboot(ctx context.Context, run string, args rebootArgs, opts []lifecycle.Option) error {
 	if b.cfg.BSS != nil {
-		args.LastFetch, err = b.cfg.BSS.LastFetchTime(ctx, args.Node, bss.BootScript)
+		lastFetch, err := b.cfg.BSS.LastFetchTime(ctx, args.Node, bss.BootScript)
 		if err != nil && !errors.Is(err, lifecycle.NotFound) {
 			return err
 		}
+		args.LastFetch = lastFetch
 		args.HasHistory = err == nil
 	}
 
@@ -281,9 +292,11 @@ func (b *booter) Status(ctx context.Context, id string, nodes []string) ([]crus.
 		if errors.Is(err, lifecycle.NotFound) { // the reboot was never started
 			continue
 		}
-		if err == nil {
-			all[i], err = b.bootStatusFromRecords(ctx, records)
+		if err != nil {
+			return nil, lifecycle.Wrap(err, node)
 		}
+
+		all[i], err = b.bootStatusFromRecords(ctx, records)
 		if err != nil {
 			return nil, lifecycle.Wrap(err, node)
 		}

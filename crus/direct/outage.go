@@ -54,18 +54,18 @@ type stateBeforeCommand struct {
 	Responding bool      `json:"responding,omitempty"`
 }
 
-func (b stateBeforeCommand) hasRebooted(now crus.Node) bool {
-	return now.Booted.After(b.Booted.Add(bootTimeJitter))
+func (b stateBeforeCommand) hasRebooted(current crus.Node) bool {
+	return current.Booted.After(b.Booted.Add(bootTimeJitter))
 }
 
 // isUnchanged reports whether the node is known to have no new or pending reboot. A node that has
 // stopped responding may be booting.
-func (b stateBeforeCommand) isUnchanged(now crus.Node) bool {
-	hasRegistered := now.Responding && !now.Booted.IsZero()
+func (b stateBeforeCommand) isUnchanged(current crus.Node) bool {
+	hasRegistered := current.Responding && !current.Booted.IsZero()
 	if b.Responding && !hasRegistered {
 		return false
 	}
-	return !now.Rebooting && !b.hasRebooted(now)
+	return !current.Rebooting && !b.hasRebooted(current)
 }
 
 func hasEndedInOutage(records []journal.Record) bool {

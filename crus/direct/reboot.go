@@ -38,22 +38,22 @@ type rebootArgs struct {
 	LastFetch  int64  `json:"lastFetch,omitempty"`  // the last boot script fetch before the reboot
 }
 
-// newPlanner returns a planner that restores a journaled reboot. It passes failed to
+// newPlanner returns a planner that restores a journaled reboot. It passes beforeOutage to
 // buildRebootPlan.
-func (b *booter) newPlanner(failed *stateBeforeCommand) lifecycle.Planner {
+func (b *booter) newPlanner(beforeOutage *stateBeforeCommand) lifecycle.Planner {
 	return func(_ context.Context, kind string, text, _ json.RawMessage) (*lifecycle.Plan, error) {
 		var args rebootArgs
 		if err := json.Unmarshal(text, &args); err != nil || kind != runKind {
 			return nil, lifecycle.Invalid.Errorf("a run of the kind %q is not a reboot of a compute node", kind)
 		}
-		return b.buildRebootPlan(args, failed), nil
+		return b.buildRebootPlan(args, beforeOutage), nil
 	}
 }
 
 // buildRebootPlan returns the plan for a reboot. It uses a target other than the node's name,
-// because the session's run already holds the lock on that. failed is the node's state before an
-// earlier command that could not reach slurmctld, or nil.
-func (b *booter) buildRebootPlan(a rebootArgs, failed *stateBeforeCommand) *lifecycle.Plan {
+// because the session's run already holds the lock on that. beforeOutage is the node's state
+// before an earlier command that could not reach slurmctld, or nil.
+func (b *booter) buildRebootPlan(a rebootArgs, beforeOutage *stateBeforeCommand) *lifecycle.Plan {
 	args, _ := json.Marshal(a) // cannot fail for strings and numbers
 	p := &lifecycle.Plan{Kind: runKind, Target: a.Node + ".boot", Args: args}
 
@@ -78,7 +78,7 @@ func (b *booter) buildRebootPlan(a rebootArgs, failed *stateBeforeCommand) *life
 			Do: func(ctx context.Context) error {
 				ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 				defer cancel()
-				return b.runSiteRebootCommand(ctx, a, failed)
+				return b.runSiteRebootCommand(ctx, a, beforeOutage)
 			},
 		})
 	}
@@ -138,12 +138,12 @@ func (b *booter) setBootDevice(ctx context.Context, bmc power.BMC) error {
 // runSiteRebootCommand runs the site's command and fails if the command replaces the session's
 // drain reason. The session would mistake the new reason for an administrator's drain, and leave
 // every node out of service without reporting an error.
-func (b *booter) runSiteRebootCommand(ctx context.Context, a rebootArgs, failed *stateBeforeCommand) error {
+func (b *booter) runSiteRebootCommand(ctx context.Context, a rebootArgs, beforeOutage *stateBeforeCommand) error {
 	before, err := b.awaitDrainedAndIdle(ctx, a.Node, b.readWLMStateOrEndRun)
 	if err != nil {
 		return err
 	}
-	if failed != nil && !failed.isUnchanged(before) { // Status will report what happened to the node
+	if beforeOutage != nil && !beforeOutage.isUnchanged(before) { // Status will report what happened to the node
 		return newOutageError(nil, errors.New("the command is not repeated, because it may have rebooted the node"))
 	}
 
@@ -159,7 +159,11 @@ func (b *booter) runSiteRebootCommand(ctx context.Context, a rebootArgs, failed 
 	}
 
 	after, _ := b.readWLMState(ctx, a.Node) // an outage is not the node's fault
-	if len(after) == 1 && after[0].Drained && after[0].GivenReason() != "" && !after[0].IsDrainedBySession() {
+	if len(after) != 1 {
+		return nil
+	}
+	hasForeignReason := after[0].GivenReason() != "" && !after[0].IsDrainedBySession()
+	if after[0].Drained && hasForeignReason {
 		return lifecycle.Precondition.Errorf("the drain reason changed to %q while the command ran: "+
 			"the command must not set a reason; resume the node manually", after[0].Reason)
 	}

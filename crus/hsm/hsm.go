@@ -95,34 +95,35 @@ func (c *Client) setMembership(ctx context.Context, label string, xnames []strin
 		return err
 	}
 
-	for _, x := range xnames {
-		if slices.Contains(members, x) == wantMember {
+	for _, xname := range xnames {
+		if slices.Contains(members, xname) == wantMember {
 			continue
 		}
-
-		r := httpx.Request{
-			Method: http.MethodDelete, Path: membersPath(label) + "/" + url.PathEscape(x), Repeatable: true,
-		}
-		if wantMember {
-			r = httpx.Request{
-				Method: http.MethodPost, Path: membersPath(label), JSON: map[string]string{"id": x}, Repeatable: true,
-			}
-		}
-
-		_, err := c.http.Do(ctx, r, nil)
-		// Either someone else just made the same change, or HSM rejected it. Re-read the group to
-		// find out which.
-		if errors.Is(err, lifecycle.Conflict) || errors.Is(err, lifecycle.NotFound) {
-			now, readErr := c.listMembers(ctx, label)
-			if readErr == nil && slices.Contains(now, x) == wantMember {
-				err = nil
-			}
-		}
-		if err != nil {
-			return fmt.Errorf("group %s, node %s: %w", label, x, err)
+		if err := c.changeMember(ctx, label, xname, wantMember); err != nil {
+			return fmt.Errorf("group %s, node %s: %w", label, xname, err)
 		}
 	}
 	return nil
+}
+
+// changeMember adds one node to the group, or removes it.
+func (c *Client) changeMember(ctx context.Context, label, xname string, wantMember bool) error {
+	path := membersPath(label)
+	r := httpx.Request{Method: http.MethodDelete, Path: path + "/" + url.PathEscape(xname), Repeatable: true}
+	if wantMember {
+		r = httpx.Request{Method: http.MethodPost, Path: path, JSON: map[string]string{"id": xname}, Repeatable: true}
+	}
+
+	_, err := c.http.Do(ctx, r, nil)
+	if errors.Is(err, lifecycle.Conflict) || errors.Is(err, lifecycle.NotFound) {
+		// Either someone else just made the same change, or HSM rejected it. Re-read the group to
+		// find out which.
+		members, readErr := c.listMembers(ctx, label)
+		if readErr == nil && slices.Contains(members, xname) == wantMember {
+			return nil
+		}
+	}
+	return err
 }
 
 // NodeNames returns the Slurm name of each node, such as nid000001 for the node with NID 1, or ""

@@ -23,8 +23,10 @@ func (Local) Run(ctx context.Context, _ lifecycle.Node, cmd lifecycle.Command) (
 
 	var stderr output.Tail
 	sh := exec.CommandContext(ctx, "sh", "-c", cmd.Script)
+	// The script reads its arguments from standard input, so that the shell never interprets them.
 	sh.Stdin = strings.NewReader(strings.Join(cmd.Args, "\n") + "\n")
-	sh.Stdout, sh.Stderr = cmd.Stdout, &stderr
+	sh.Stdout = cmd.Stdout
+	sh.Stderr = &stderr
 	sh.WaitDelay = 5 * time.Second // scontrol may hang, and keep the output open when the shell is killed
 	isolateProcessGroup(sh)
 
@@ -34,8 +36,8 @@ func (Local) Run(ctx context.Context, _ lifecycle.Node, cmd lifecycle.Command) (
 	case err == nil:
 		return lifecycle.Result{Stderr: stderr.Bytes()}, nil
 	case errors.As(err, &exit) && exit.Exited():
-		err = &lifecycle.ExitError{Command: cmd.Name, Status: exit.ExitCode(), Stderr: string(stderr.Bytes())}
-		return lifecycle.Result{Stderr: stderr.Bytes()}, &lifecycle.Error{Kind: lifecycle.Internal, Err: err}
+		cause := &lifecycle.ExitError{Command: cmd.Name, Status: exit.ExitCode(), Stderr: string(stderr.Bytes())}
+		return lifecycle.Result{Stderr: stderr.Bytes()}, &lifecycle.Error{Kind: lifecycle.Internal, Err: cause}
 	}
 	return lifecycle.Result{}, lifecycle.Unknown.Errorf("%s was interrupted: %w", cmd.Name, err)
 }

@@ -29,13 +29,15 @@ func parseNodeLine(line string) (name string, n crus.Node, ok bool) {
 		return ""
 	}
 
-	name, n.State = field(nameField), field(stateField)
+	name = field(nameField)
+	n.State = field(stateField)
 	if name == "" || n.State == "" {
 		return "", crus.Node{}, false
 	}
 	n.Booted = parseTime(field(bootField))
 	if found := reasonField.FindStringSubmatch(line); found != nil {
-		n.Reason, n.ReasonTime = found[1], parseTime(found[2])
+		n.Reason = found[1]
+		n.ReasonTime = parseTime(found[2])
 	}
 
 	words := strings.Split(n.State, "+") // "IDLE+DRAIN+NOT_RESPONDING"

@@ -309,7 +309,7 @@ func (w *wlm) Resume(ctx context.Context, xnames []string) error {
 	if errors.As(err, &exit) && strings.Contains(exit.Stderr, "Invalid node state") {
 		nodes, readErr := w.readNodes(ctx, xnames)
 		if readErr == nil && !slices.ContainsFunc(nodes, func(n crus.Node) bool { return n.Drained }) {
-			err = nil
+			return nil
 		}
 	}
 	return lifecycle.Wrap(err, "")
@@ -363,7 +363,7 @@ var errorMessages = []struct {
 	{"missing socket", lifecycle.Unknown}, // slurmctld ended before it responded
 	{"Zero Bytes were transmitted", lifecycle.Unknown},
 	{"Invalid user id", lifecycle.Denied},
-	{"ermission denied", lifecycle.Denied},
+	{"ermission denied", lifecycle.Denied}, // with either "P" or "p"
 	{"Invalid node name", lifecycle.NotFound},
 }
 

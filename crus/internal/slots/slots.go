@@ -31,17 +31,18 @@ func (p Pool) Take(
 	lifecycle.NotifyWaiting(ctx, what, fmt.Sprintf("reboot commands are running for %d other nodes", cap(p)))
 	defer lifecycle.NotifyWaitEnded(ctx, what)
 
-	for err == nil {
+	for {
 		select {
 		case p <- struct{}{}:
 			return release, nil
 		case <-ctx.Done():
-			err = ctx.Err()
+			return nil, ctx.Err()
 		case <-time.After(interval):
-			err = check(ctx)
+			if err := check(ctx); err != nil {
+				return nil, err
+			}
 		}
 	}
-	return nil, err
 }
 
 type releaseKey struct{}
