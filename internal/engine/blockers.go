@@ -129,7 +129,8 @@ func (b *Blockers) read(recorded blocker) (present blocker, hasEnded bool) {
 func (b *Blockers) writeChanges() {
 	var recorded blocker
 	var staleSince time.Time // zero while the record is up to date
-	for settle := minSettleTime; ; {
+	settle := minSettleTime
+	for {
 		present, hasEnded := b.read(recorded)
 		if hasEnded {
 			settle = minSettleTime
@@ -150,7 +151,7 @@ func (b *Blockers) writeChanges() {
 		case <-due:
 			rec := journal.Record{Type: journal.RecordWait, Message: present.text}
 			rec.SuggestedLimit = present.suggestedLimit
-			if guard.Call("the journal", func() error { return b.record(rec) }) == nil {
+			if err := guard.Call("the journal", func() error { return b.record(rec) }); err == nil {
 				recorded = present
 			} else if !b.sleep(maxSettleTime) {
 				return

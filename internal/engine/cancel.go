@@ -44,21 +44,27 @@ func Cancel(ctx context.Context, id string, planner lifecycle.Planner, reason st
 	case err == nil:
 		tooLate := lifecycle.Precondition.Errorf("run %s completed before it could be canceled", id)
 		return lifecycle.Wrap(tooLate, status.Target)
-	case lifecycle.StateOf(err) == "": // the run was not continued here
-		now, readErr := journal.ReadStatus(ctx, c.Journal, id)
-		switch {
-		case readErr == nil && now.State == lifecycle.StateCanceled: // its owner has just ended it
-			return nil
-		case readErr == nil && now.State != lifecycle.StateOpen:
-			return lifecycle.Wrap(lifecycle.Precondition.Errorf("run %s has ended %s", id, now.State), now.Target)
-		}
-
-		recorded := fmt.Errorf("the cancellation is recorded and takes effect when the run is resumed by a program "+
-			"that has its steps: %w", err)
-		stateErr := &lifecycle.StateError{Run: id, IsHostRun: true, State: lifecycle.StateOpen, Err: recorded}
-		return lifecycle.Wrap(lifecycle.KindOf(err).Errorf("%w", stateErr), status.Target)
+	case lifecycle.StateOf(err) == "":
+		return explainFailedResume(ctx, c.Journal, id, status.Target, err)
 	}
 	return err
+}
+
+// explainFailedResume returns the result of a Cancel that could not continue the run here.
+func explainFailedResume(ctx context.Context, j journal.Journal, id, target string, cause error) error {
+	if status, err := journal.ReadStatus(ctx, j, id); err == nil { // otherwise assume that it is open
+		switch {
+		case status.State == lifecycle.StateCanceled: // its owner has just ended it
+			return nil
+		case status.State != lifecycle.StateOpen:
+			return lifecycle.Wrap(lifecycle.Precondition.Errorf("run %s has ended %s", id, status.State), status.Target)
+		}
+	}
+
+	recorded := fmt.Errorf("the cancellation is recorded and takes effect when the run is resumed by a program "+
+		"that has its steps: %w", cause)
+	stateErr := &lifecycle.StateError{Run: id, IsHostRun: true, State: lifecycle.StateOpen, Err: recorded}
+	return lifecycle.Wrap(lifecycle.KindOf(cause).Errorf("%w", stateErr), target)
 }
 
 // Signals returns the requests that were sent to a run, oldest first. Temporary failures of the
@@ -75,10 +81,8 @@ func Signals(ctx context.Context, j journal.Journal, run string) (requests []jou
 // send them at any time, so Record.OldRequests must not count them.
 func cancelRequests(ctx context.Context, j journal.Journal, run string) ([]journal.Request, error) {
 	requests, err := Signals(ctx, j, run)
-	return slices.DeleteFunc(
-		slices.Clone(requests),
-		func(r journal.Request) bool { return r.Action != journal.ActionCancel },
-	), err
+	isOtherRequest := func(r journal.Request) bool { return r.Action != journal.ActionCancel }
+	return slices.DeleteFunc(slices.Clone(requests), isOtherRequest), err
 }
 
 // readJournalWithRetry retries temporary failures for 10 seconds, because giving up would stop the
@@ -88,14 +92,10 @@ func readJournalWithRetry(ctx context.Context, read func(context.Context) error)
 	// point either, because that would read the journal again.
 	ctx = context.WithValue(ctx, runenv.BlockersKey{}, nil)
 	ctx = context.WithValue(ctx, runenv.InterruptKey{}, nil)
-	return lifecycle.Wait(
-		ctx,
-		"the journal",
-		time.Second,
-		10*time.Second,
-		func(ctx context.Context) (bool, string, error) {
-			err := read(ctx)
-			return err == nil, "", err
-		},
-	)
+
+	attempt := func(ctx context.Context) (bool, string, error) {
+		err := read(ctx)
+		return err == nil, "", err
+	}
+	return lifecycle.Wait(ctx, "the journal", time.Second, 10*time.Second, attempt)
 }

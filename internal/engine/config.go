@@ -33,6 +33,7 @@ func NewConfig(opts ...lifecycle.Option) Config {
 			o(&set)
 		}
 	}
+
 	c := Config{
 		Journal: set.Journal.(journal.Journal), Actor: set.Actor, Request: set.Request, Owner: set.Owner, Now: set.Now,
 		Stop: set.Stop, WindDown: set.WindDown,

@@ -31,7 +31,7 @@ func DryRun(ctx context.Context, p *lifecycle.Plan, opts ...lifecycle.Option) ([
 	ctx = context.WithValue(ctx, runenv.DryRunKey{}, true)
 
 	var out []StepPreview
-	changes := false // an earlier step changes something
+	hasEarlierChange := false
 	for _, s := range slices.Concat(p.Steps, p.Finally) {
 		if ctx.Err() != nil {
 			return out, lifecycle.Wrap(ctx.Err(), p.Target)
@@ -43,11 +43,11 @@ func DryRun(ctx context.Context, p *lifecycle.Plan, opts ...lifecycle.Option) ([
 			preview.Detail = e.messageOf(preview.Err)
 		}
 
-		if changes && preview.Verdict == lifecycle.OutcomeAlreadyDone {
+		if hasEarlierChange && preview.Verdict == lifecycle.OutcomeAlreadyDone { // the change may undo it
 			preview.Verdict = lifecycle.OutcomeCheckedLater
 		}
 		if s.Effect != lifecycle.Read && preview.Verdict != lifecycle.OutcomeAlreadyDone {
-			changes = true
+			hasEarlierChange = true
 		}
 		out = append(out, preview)
 	}

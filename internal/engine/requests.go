@@ -42,6 +42,7 @@ func (e *executor) checkRequests(ctx context.Context, withoutEffect string) erro
 	if e.hasBegunAny(e.plan.Steps, withoutEffect, commits) {
 		return nil
 	}
+
 	isIntact := !e.hasBegunAny(e.plan.Steps, withoutEffect, disrupts)
 	requests, err := e.readRequests(ctx)
 	switch {
@@ -76,7 +77,11 @@ func CancelError(r journal.Request) error {
 // readRequests returns the job's requests, with the run's own cancellations first.
 func (e *executor) readRequests(ctx context.Context) (requests JobRequests, err error) {
 	own, err := cancelRequests(ctx, e.Journal, e.plan.ID)
-	if err == nil && e.readJobRequests != nil {
+	if err != nil {
+		return JobRequests{Cancels: own}, err
+	}
+
+	if e.readJobRequests != nil {
 		requests, err = e.readJobRequests(ctx)
 	}
 	requests.Cancels = slices.Concat(own, requests.Cancels)
@@ -152,6 +157,7 @@ func (e *executor) makeChange(parent, ctx context.Context, s lifecycle.Step) err
 		tracked.attempts = 1
 		return cmp.Or(tracked.doUnlessRefused(ctx, s))
 	}
+
 	refusal := tracked.checkRequests()
 	if refusal == nil {
 		var err error
@@ -218,10 +224,13 @@ func (e *executor) recordWithdrawal(ctx context.Context, step string) error {
 func (e *executor) noteIntent(step string, at time.Time) (forget func()) {
 	e.intentTimes[step] = at
 	hadBegun, hadChanged := e.begun[step], e.changed
-	e.intents[step], e.begun[step], e.changed = true, true, true
+	e.intents[step] = true
+	e.begun[step] = true
+	e.changed = true
 	return func() {
 		delete(e.intents, step)
-		e.begun[step], e.changed = hadBegun, hadChanged
+		e.begun[step] = hadBegun
+		e.changed = hadChanged
 	}
 }
 

@@ -13,12 +13,14 @@ func (e *executor) enterReservation(ctx context.Context, s lifecycle.Step) error
 	if e.plan.Reservation == nil {
 		return nil
 	}
+
 	blockers := e.newBlockers(ctx)
 	defer blockers.Close()
 	e.journalUnreachable.Store(false)
 	err := guard.CallContext(ctx, "the reservation", func() error {
 		return e.plan.Reservation.Enter(e.stepContext(blockers.Attach(ctx), s))
 	})
+
 	switch {
 	case err == nil:
 		return nil
@@ -37,7 +39,8 @@ func (e *executor) leaveReservation(ctx context.Context, state lifecycle.State) 
 		return
 	}
 	_ = guard.CallContext(ctx, "the reservation", func() error { // the run's state is recorded already
-		e.plan.Reservation.Leave(ctx, state != lifecycle.StateOpen && !e.changed)
+		isUnused := state != lifecycle.StateOpen && !e.changed
+		e.plan.Reservation.Leave(ctx, isUnused)
 		return nil
 	})
 }

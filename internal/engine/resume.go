@@ -47,69 +47,89 @@ func resumeOrRetryRun(
 	if planner == nil {
 		return lifecycle.Invalid.Errorf("the planner is nil")
 	}
+
 	records, err := c.Journal.Records(ctx, id)
 	if err != nil {
 		return lifecycle.Wrap(err, "")
 	}
-	was := records[0].Plan
-	if records[0].Type != journal.RecordPlan || was == nil {
+	recorded := records[0].Plan
+	if records[0].Type != journal.RecordPlan || recorded == nil {
 		return lifecycle.Internal.Errorf("the first record of run %s is not a plan: repair or remove the run", id)
 	}
 	if err := checkCanResumeOrRetry(records, isRetry); err != nil {
-		return lifecycle.Wrap(err, was.Target)
+		return lifecycle.Wrap(err, recorded.Target)
 	}
-	p, err := planner(ctx, was.Kind, was.Args, was.Facts)
+
+	p, err := planner(ctx, recorded.Kind, recorded.Args, recorded.Facts)
 	if err != nil {
-		return lifecycle.Wrap(err, was.Target)
+		return lifecycle.Wrap(err, recorded.Target)
 	}
-	p.ID, p.Target = id, was.Target
+	p.ID = id
+	p.Target = recorded.Target
 	if err := validatePlan(p); err != nil {
 		return err
 	}
 
 	e := newExecutor(c, p)
-	e.lease, err = c.Journal.Acquire(ctx, was.LeaseTarget(), id, c.Owner)
+	e.lease, err = c.Journal.Acquire(ctx, recorded.LeaseTarget(), id, c.Owner)
 	if err != nil {
-		return lifecycle.Wrap(err, was.Target)
+		return lifecycle.Wrap(err, recorded.Target)
 	}
-	// Another process may have executed the run between the first read and Acquire.
-	if records, err = c.Journal.Records(ctx, id); err != nil {
-		return errors.Join(lifecycle.Wrap(err, was.Target), e.releaseLease(ctx))
+
+	next, err := e.restoreState(ctx, recorded, isRetry)
+	if err != nil {
+		return errors.Join(lifecycle.Wrap(err, recorded.Target), e.releaseLease(ctx))
 	}
+	if err := e.appendRecord(ctx, next); err != nil {
+		return errors.Join(e.withState(err, lifecycle.StateOpen), e.releaseLease(ctx))
+	}
+	return e.executePlan(ctx)
+}
+
+// restoreState replays the run's records, and returns the resume or retry record to append. It
+// reads the records again, because another process may have executed the run before Acquire.
+func (e *executor) restoreState(
+	ctx context.Context, recorded *journal.PlanRecord, isRetry bool,
+) (journal.Record, error) {
+	records, err := e.Journal.Records(ctx, e.plan.ID)
+	if err != nil {
+		return journal.Record{}, err
+	}
+	if err := checkCanResumeOrRetry(records, isRetry); err != nil {
+		return journal.Record{}, err
+	}
+
 	next := journal.Record{Type: journal.RecordResume}
-	err = checkCanResumeOrRetry(records, isRetry)
-	if err == nil && isRetry {
-		if !was.ReadOnly && e.lease.Epoch > records[len(records)-1].Epoch+1 {
-			err = checkTargetUnchangedSince(ctx, c.Journal, was.Target, records[len(records)-1])
+	if isRetry {
+		next, err = e.newRetryRecord(ctx, recorded, records[len(records)-1])
+		if err != nil {
+			return journal.Record{}, err
 		}
-		var requests []journal.Request
-		if err == nil {
-			requests, err = cancelRequests(ctx, c.Journal, id)
-		}
-		next = journal.Record{Type: journal.RecordRetry, OldRequests: len(requests)}
 		records = append(records, next)
-	}
-	if err != nil {
-		return errors.Join(lifecycle.Wrap(err, was.Target), e.releaseLease(ctx))
 	}
 
 	e.resumed = true
 	e.replayRecords(records)
 	next.Plan, err = e.reconcilePlan(records, isRetry)
+	return next, err
+}
+
+// newRetryRecord returns the record that reopens the run, unless its target has changed since last.
+func (e *executor) newRetryRecord(
+	ctx context.Context, recorded *journal.PlanRecord, last journal.Record,
+) (journal.Record, error) {
+	wasLockedSince := e.lease.Epoch > last.Epoch+1
+	if !recorded.ReadOnly && wasLockedSince {
+		if err := checkTargetUnchangedSince(ctx, e.Journal, recorded.Target, last); err != nil {
+			return journal.Record{}, err
+		}
+	}
+
+	requests, err := cancelRequests(ctx, e.Journal, e.plan.ID)
 	if err != nil {
-		return errors.Join(lifecycle.Wrap(err, was.Target), e.releaseLease(ctx))
+		return journal.Record{}, err
 	}
-	if err := e.appendRecord(ctx, next); err != nil {
-		return errors.Join(
-			&lifecycle.Error{
-				Host: was.Target,
-				Kind: lifecycle.KindOf(err),
-				Err:  &lifecycle.StateError{Run: id, IsHostRun: true, State: lifecycle.StateOpen, Err: err},
-			},
-			e.releaseLease(ctx),
-		)
-	}
-	return e.executePlan(ctx)
+	return journal.Record{Type: journal.RecordRetry, OldRequests: len(requests)}, nil
 }
 
 // checkTargetUnchangedSince returns an error if a later run has changed the target, because a
@@ -119,6 +139,7 @@ func checkTargetUnchangedSince(ctx context.Context, j journal.Journal, target st
 	if err != nil {
 		return err
 	}
+
 	for _, h := range heads {
 		records, err := j.Records(ctx, h.Run)
 		if errors.Is(err, lifecycle.NotFound) { // pruned meanwhile
@@ -127,6 +148,7 @@ func checkTargetUnchangedSince(ctx context.Context, j journal.Journal, target st
 		if err != nil {
 			return err
 		}
+
 		changed := func(r journal.Record) bool { return r.Type == journal.RecordIntent && r.Epoch > last.Epoch }
 		if h.Run != last.Run && slices.ContainsFunc(records, changed) {
 			return lifecycle.Precondition.Errorf("run %s has changed %s since: make a new plan", h.Run, target)
@@ -184,10 +206,14 @@ func (e *executor) replayRecords(records []journal.Record) {
 // resetTemporarySteps makes the run repeat its Temporary steps, which the Finally steps have
 // undone, if any other step is still to be done.
 func (e *executor) resetTemporarySteps() {
-	left := func(s lifecycle.Step) bool { _, ended := e.results[s.ID]; return !s.Temporary && !ended }
-	if !slices.ContainsFunc(e.plan.Steps, left) {
+	isStillToDo := func(s lifecycle.Step) bool {
+		_, hasEnded := e.results[s.ID]
+		return !s.Temporary && !hasEnded
+	}
+	if !slices.ContainsFunc(e.plan.Steps, isStillToDo) {
 		return
 	}
+
 	for _, s := range e.plan.Steps {
 		if s.Temporary {
 			delete(e.results, s.ID)

@@ -39,6 +39,7 @@ func Run(ctx context.Context, p *lifecycle.Plan, opts ...lifecycle.Option) error
 	if err := validatePlan(p); err != nil {
 		return err
 	}
+
 	e := newExecutor(NewConfig(opts...), p)
 	record := planRecord(p)
 	lease, err := e.Journal.Acquire(ctx, record.LeaseTarget(), p.ID, e.Owner)
@@ -47,13 +48,7 @@ func Run(ctx context.Context, p *lifecycle.Plan, opts ...lifecycle.Option) error
 	}
 	e.lease = lease
 
-	if _, err := e.Journal.Records(ctx, p.ID); !errors.Is(err, lifecycle.NotFound) {
-		if err == nil {
-			err = lifecycle.Wrap(
-				lifecycle.Conflict.Errorf("run %s exists: resume it, or make a new plan", p.ID),
-				p.Target,
-			)
-		}
+	if err := e.checkRunIsNew(ctx); err != nil {
 		return errors.Join(lifecycle.Wrap(err, p.Target), e.releaseLease(ctx))
 	}
 	if err := e.appendRecord(ctx, journal.Record{Type: journal.RecordPlan, Plan: record}); err != nil {
@@ -61,13 +56,7 @@ func Run(ctx context.Context, p *lifecycle.Plan, opts ...lifecycle.Option) error
 		if lifecycle.KindOf(err) == lifecycle.Unknown { // the plan may have been written: the run is then open
 			state = lifecycle.StateOpen
 		}
-		return errors.Join(
-			&lifecycle.Error{
-				Host: p.Target, Kind: lifecycle.KindOf(err),
-				Err: &lifecycle.StateError{Run: p.ID, IsHostRun: true, State: state, Err: err},
-			},
-			e.releaseLease(ctx),
-		)
+		return errors.Join(e.withState(err, state), e.releaseLease(ctx))
 	}
 	return e.executePlan(ctx)
 }
@@ -83,7 +72,7 @@ type executor struct {
 	intentTimes        map[string]time.Time      // time of the last intent, by step
 	begun              map[string]bool           // by step: has any intent
 	inherited          map[string]bool           // by step: the result is from an earlier owner
-	cache              sync.Map                  // see runenv.CacheKey
+	cache              sync.Map                  // values that the steps share through runenv.CacheKey
 	resumed            bool                      // an earlier owner began the run
 	changed            bool                      // the target was changed, or may have been
 	divergence         *divergence               // nil unless the recorded steps differ from the program's
@@ -110,6 +99,29 @@ func newExecutor(c Config, p *lifecycle.Plan) *executor {
 	}
 }
 
+// checkRunIsNew returns an error unless the journal is known to have no run with the plan's ID.
+func (e *executor) checkRunIsNew(ctx context.Context) error {
+	_, err := e.Journal.Records(ctx, e.plan.ID)
+	if errors.Is(err, lifecycle.NotFound) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+
+	exists := lifecycle.Conflict.Errorf("run %s exists: resume it, or make a new plan", e.plan.ID)
+	return lifecycle.Wrap(exists, e.plan.Target)
+}
+
+// withState adds to err the state in which it leaves the run.
+func (e *executor) withState(err error, state lifecycle.State) error {
+	return &lifecycle.Error{
+		Host: e.plan.Target,
+		Kind: lifecycle.KindOf(err),
+		Err:  &lifecycle.StateError{Run: e.plan.ID, IsHostRun: true, State: state, Err: err},
+	}
+}
+
 // stopError marks an error that stops a run and leaves it open.
 type stopError struct{ error }
 
@@ -132,6 +144,7 @@ func markIfTimedOut(err error) error {
 func (e *executor) executePlan(ctx context.Context) error {
 	start := e.Now()
 	e.emitEvent(lifecycle.Event{Type: lifecycle.EventPlan, Summary: e.plan.Kind})
+
 	state := lifecycle.StateOpen
 	err := guard.CallContext(ctx, "the journal", func() error { // the steps have their own guard
 		err := e.runSteps(ctx)
@@ -140,6 +153,7 @@ func (e *executor) executePlan(ctx context.Context) error {
 		}
 		return err
 	})
+
 	e.leaveReservation(ctx, state)
 	if releaseErr := e.releaseLease(ctx); releaseErr != nil && err == nil {
 		err = releaseErr
@@ -162,11 +176,7 @@ func (e *executor) executePlan(ctx context.Context) error {
 	if err == nil {
 		return nil
 	}
-	return &lifecycle.Error{
-		Host: e.plan.Target,
-		Kind: lifecycle.KindOf(err),
-		Err:  &lifecycle.StateError{Run: e.plan.ID, IsHostRun: true, State: state, Err: err},
-	}
+	return e.withState(err, state)
 }
 
 func (e *executor) runSteps(ctx context.Context) error {
@@ -184,13 +194,9 @@ func (e *executor) runSteps(ctx context.Context) error {
 			return &lifecycle.Error{Step: s.ID, Kind: r.Kind, Err: r.Err()}
 		}
 
-		err := cmp.Or(e.SafePoint(ctx), e.divergence.checkNotReached(i))
-		if err == nil {
-			err = e.enterReservation(ctx, s)
-		}
-		if err != nil {
-			var stop stopError
-			if e.intents[s.ID] && !errors.As(err, &stop) {
+		if err := e.enterStep(ctx, i, s); err != nil {
+			endsRun := !errors.As(err, new(stopError))
+			if e.intents[s.ID] && endsRun {
 				return e.announceStep(s, func() error { return e.recordInterruptedStepOutcome(ctx, s, err) })
 			}
 			return err
@@ -204,6 +210,17 @@ func (e *executor) runSteps(ctx context.Context) error {
 		}
 	}
 	return e.divergence.checkNotReached(len(e.plan.Steps))
+}
+
+// enterStep returns an error if a request, a changed plan or the reservation prevents the step.
+func (e *executor) enterStep(ctx context.Context, index int, s lifecycle.Step) error {
+	if err := e.SafePoint(ctx); err != nil {
+		return err
+	}
+	if err := e.divergence.checkNotReached(index); err != nil {
+		return err
+	}
+	return e.enterReservation(ctx, s)
 }
 
 // repeatInheritedGuards repeats the guards of the step at index if an earlier owner ran them,
@@ -250,7 +267,8 @@ func (e *executor) runStep(ctx context.Context, s lifecycle.Step) error {
 
 // announceStep emits a step's begin and result events around work, even if work records no result.
 func (e *executor) announceStep(s lifecycle.Step, work func() error) error {
-	e.stepStart, e.isStepAnnounced = e.Now(), true
+	e.stepStart = e.Now()
+	e.isStepAnnounced = true
 	e.emitEvent(lifecycle.Event{Type: lifecycle.EventStep, Step: s.ID, Summary: s.Summary})
 	err := work()
 	if e.isStepAnnounced {
@@ -271,6 +289,7 @@ func (e *executor) attemptAndRecordResult(ctx context.Context, s lifecycle.Step)
 	e.journalUnreachable.Store(false)
 	e.stepMessage.Store(stepMessage{})
 	e.stepData.Store(json.RawMessage(nil))
+
 	var outcome lifecycle.Outcome
 	err := guard.CallContext(ctx, "the step", func() (err error) {
 		blockers := e.newBlockers(ctx)
@@ -295,15 +314,7 @@ func (e *executor) attemptAndRecordResult(ctx context.Context, s lifecycle.Step)
 		err = fmt.Errorf("%w; %w", err, lifecycle.ErrNeedsAttention)
 	}
 
-	message := e.stepMessage.Load().(stepMessage)
-	rec := journal.Record{Type: journal.RecordResult, Step: s.ID, Outcome: outcome, Message: message.text}
-	rec.Warning = message.isWarning && err == nil
-	if err != nil {
-		rec.Outcome, rec.Kind, rec.Message = lifecycle.OutcomeFailed, lifecycle.KindOf(err), e.messageOf(err)
-		rec.Causes = journal.CausesOf(err)
-	} else {
-		rec.Data = e.stepData.Load().(json.RawMessage)
-	}
+	rec := e.newResultRecord(s, outcome, err)
 	if writeErr := e.recordResult(ctx, s, rec); writeErr != nil {
 		return writeErr
 	}
@@ -311,6 +322,22 @@ func (e *executor) attemptAndRecordResult(ctx context.Context, s lifecycle.Step)
 		return &lifecycle.Error{Step: s.ID, Kind: rec.Kind, Err: err}
 	}
 	return nil
+}
+
+// newResultRecord returns the result of the current step, which has failed if err is not nil.
+func (e *executor) newResultRecord(s lifecycle.Step, outcome lifecycle.Outcome, err error) journal.Record {
+	if err != nil {
+		return journal.Record{
+			Type: journal.RecordResult, Step: s.ID, Outcome: lifecycle.OutcomeFailed,
+			Kind: lifecycle.KindOf(err), Message: e.messageOf(err), Causes: journal.CausesOf(err),
+		}
+	}
+
+	message := e.stepMessage.Load().(stepMessage)
+	return journal.Record{
+		Type: journal.RecordResult, Step: s.ID, Outcome: outcome,
+		Message: message.text, Warning: message.isWarning, Data: e.stepData.Load().(json.RawMessage),
+	}
 }
 
 // messageOf returns the text of err for a record or an event, which name the target separately.
@@ -350,29 +377,7 @@ func (e *executor) recordInterruptedStepOutcome(ctx context.Context, s lifecycle
 		Message: "the step had started but had not taken effect when the run was canceled",
 	}
 
-	done := false
-	checkErr := lifecycle.Unknown.Errorf("no check can tell whether step %s took effect: inspect the target", s.ID)
-	if s.Done != nil {
-		within, cancel := e.stepContextWithTimeout(ctx, s)
-		checkErr = guard.CallContext(ctx, "the step", func() (err error) {
-			for attempt := 1; ; attempt++ {
-				done, err = s.Done(within)
-				if err != nil {
-					return err
-				}
-				if done || attempt == maxEffectChecks {
-					return nil
-				}
-				select {
-				case <-within.Done():
-					return within.Err()
-				case <-time.After(time.Second):
-				}
-			}
-		})
-		cancel()
-	}
-
+	done, checkErr := e.awaitLateEffect(ctx, s)
 	switch {
 	case checkErr != nil && ctx.Err() != nil:
 		return stopError{checkErr}
@@ -390,6 +395,35 @@ func (e *executor) recordInterruptedStepOutcome(ctx context.Context, s lifecycle
 		return err
 	}
 	return cause
+}
+
+// awaitLateEffect calls Done until it reports the step's effect, at most maxEffectChecks times.
+func (e *executor) awaitLateEffect(parent context.Context, s lifecycle.Step) (done bool, err error) {
+	if s.Done == nil {
+		return false, lifecycle.Unknown.Errorf(
+			"no check can tell whether step %s took effect: inspect the target", s.ID)
+	}
+
+	ctx, cancel := e.stepContextWithTimeout(parent, s)
+	defer cancel()
+	err = guard.CallContext(parent, "the step", func() (err error) {
+		for attempt := 1; ; attempt++ {
+			done, err = s.Done(ctx)
+			if err != nil {
+				return err
+			}
+			if done || attempt == maxEffectChecks {
+				return nil
+			}
+
+			select {
+			case <-ctx.Done():
+				return ctx.Err()
+			case <-time.After(time.Second):
+			}
+		}
+	})
+	return done, err
 }
 
 // attemptAndRecover attempts a step until it succeeds, or [lifecycle.Step.Recover] gives up.
@@ -419,11 +453,13 @@ func (e *executor) attemptAndRecover(ctx context.Context, s lifecycle.Step) (lif
 func (e *executor) attemptStep(parent context.Context, s lifecycle.Step) (lifecycle.Outcome, error) {
 	ctx, cancel := e.stepContextWithTimeout(parent, s)
 	defer cancel()
+
 	var outcome lifecycle.Outcome
 	err := e.withInterruptibleWaits(ctx, s, func(ctx context.Context) (err error) {
 		outcome, err = e.runReadingPart(ctx, s)
 		return err
 	})
+
 	isUntried := s.Effect != lifecycle.Read && !e.intents[s.ID] && !e.isInFinally()
 	if isUntried && ctx.Err() == nil && lifecycle.KindOf(err) == lifecycle.Canceled {
 		return "", notBegunError{err} // the Finally steps would mistake a result for an attempt
@@ -477,7 +513,7 @@ func (e *executor) runReadingPart(ctx context.Context, s lifecycle.Step) (lifecy
 }
 
 // checkEffectAfterError decides the outcome of a step whose Do failed. If the response was lost,
-// the target is checked, and the change is never repeated (I9).
+// the target is checked, and the change is never repeated.
 func (e *executor) checkEffectAfterError(
 	parent context.Context,
 	s lifecycle.Step,
@@ -485,6 +521,7 @@ func (e *executor) checkEffectAfterError(
 ) (lifecycle.Outcome, error) {
 	switch lifecycle.KindOf(err) {
 	case lifecycle.Unknown, lifecycle.Timeout, lifecycle.Unavailable, lifecycle.Canceled:
+		// The change may have happened despite the error.
 	default:
 		return "", err
 	}
@@ -523,11 +560,12 @@ func (e *executor) runCheckWithRetry(
 	ctx context.Context, s lifecycle.Step, check func(context.Context) (bool, error),
 ) (bool, error) {
 	found, err := check(ctx)
-	end, hasDeadline := ctx.Deadline() // ctx.Err may lag behind the check's own timer
-	hasUsedUpTimeout := hasDeadline && !time.Now().Before(end)
 	if err == nil {
 		return found, nil
 	}
+
+	end, hasDeadline := ctx.Deadline() // ctx.Err may lag behind the check's own timer
+	hasUsedUpTimeout := hasDeadline && !time.Now().Before(end)
 	if !e.changed || !lifecycle.KindOf(err).Temporary() || hasUsedUpTimeout {
 		return found, err
 	}
@@ -563,7 +601,8 @@ func (e *executor) stepContext(parent context.Context, s lifecycle.Step) context
 
 // runFinallyAndRecordEnd runs the Finally steps and records the run's state.
 func (e *executor) runFinallyAndRecordEnd(ctx context.Context, cause error) (lifecycle.State, error) {
-	all, state := cause, e.finalState(cause)
+	state := e.finalState(cause)
+	all := cause // grows by the error of each Finally step
 	if err := e.recordEarlyEndCause(ctx, cause); err != nil {
 		return lifecycle.StateOpen, chainErrors(all, err)
 	}
@@ -575,8 +614,7 @@ func (e *executor) runFinallyAndRecordEnd(ctx context.Context, cause error) (lif
 				continue
 			}
 			err := e.runStep(ctx, s)
-			var stop stopError
-			if errors.As(err, &stop) {
+			if errors.As(err, new(stopError)) {
 				return lifecycle.StateOpen, chainErrors(all, err)
 			}
 			if err != nil {
@@ -592,7 +630,8 @@ func (e *executor) runFinallyAndRecordEnd(ctx context.Context, cause error) (lif
 
 	rec := journal.Record{Type: journal.RecordEnd, State: state}
 	if all != nil {
-		rec.Kind, rec.Message = lifecycle.KindOf(all), e.messageOf(all)
+		rec.Kind = lifecycle.KindOf(all)
+		rec.Message = e.messageOf(all)
 		rec.Causes = journal.CausesOf(all)
 	}
 	if err := e.appendRecord(ctx, rec); err != nil {
@@ -682,7 +721,9 @@ func (e *executor) releaseLease(ctx context.Context) error {
 
 func (e *executor) emitEvent(event lifecycle.Event) {
 	event.Time = e.Now()
-	event.Run, event.Node, event.Request = e.plan.ID, e.plan.Target, e.Request
+	event.Run = e.plan.ID
+	event.Node = e.plan.Target
+	event.Request = e.Request
 	event.Total = len(e.plan.Steps) + len(e.plan.Finally)
 	if event.Step != "" {
 		event.Index = e.currentStep
@@ -766,7 +807,8 @@ func planRecord(p *lifecycle.Plan) *journal.PlanRecord {
 	writes := slices.ContainsFunc(slices.Concat(p.Steps, p.Finally), isWrite)
 	if !writes && !p.Exclusive {
 		sum := sha256.Sum256([]byte(p.ID)) // the ID itself may be too long for a prefix
-		r.ReadOnly, r.Lock = true, fmt.Sprintf("reader-%x", sum[:12])
+		r.ReadOnly = true
+		r.Lock = fmt.Sprintf("reader-%x", sum[:12])
 	} else {
 		r.Lock = p.Lock
 	}

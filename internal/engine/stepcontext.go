@@ -13,13 +13,14 @@ import (
 
 func (e *executor) CheckLease(ctx context.Context) error {
 	err := readJournalWithRetry(ctx, func(ctx context.Context) error { return e.Journal.CheckLease(ctx, e.lease) })
-	// If ctx is done, the journal is not at fault: the step timed out or failed for another reason.
-	if err != nil && lifecycle.KindOf(err) != lifecycle.Conflict && ctx.Err() == nil {
-		e.journalUnreachable.Store(true)
-	}
 	if err != nil {
+		// If ctx is done, the journal is not at fault: the step timed out or failed otherwise.
+		if lifecycle.KindOf(err) != lifecycle.Conflict && ctx.Err() == nil {
+			e.journalUnreachable.Store(true)
+		}
 		return err
 	}
+
 	if e.plan.Reservation == nil {
 		return nil
 	}
@@ -46,8 +47,8 @@ func (e *executor) SetStepMessage(text string, isWarning bool) {
 // SetStepData sets the [journal.Record].Data of the current step's result. The last call wins.
 // Outside a run, SetStepData does nothing.
 func SetStepData(ctx context.Context, data json.RawMessage) {
-	if d, ok := ctx.Value(runenv.ExecutorKey{}).(*executor); ok {
-		d.stepData.Store(data)
+	if e, ok := ctx.Value(runenv.ExecutorKey{}).(*executor); ok {
+		e.stepData.Store(data)
 	}
 }
 

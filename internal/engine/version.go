@@ -61,7 +61,7 @@ func (e *executor) reconcilePlan(records []journal.Record, isRetry bool) (*journ
 		return nil, lifecycle.Conflict.Errorf("the steps of this program need another lock; submit a new job")
 	}
 
-	e.plan = new(*e.plan)
+	e.plan = new(*e.plan) // do not modify the planner's copy
 	if isRetry {
 		e.plan.Steps = e.withoutPassedNewSteps(recorded.Steps)
 	} else {
@@ -69,8 +69,8 @@ func (e *executor) reconcilePlan(records []journal.Record, isRetry bool) (*journ
 		e.keepRecordedFinally(recorded.Finally)
 	}
 
-	now := planRecord(e.plan)
-	recorded.Steps, recorded.Finally = now.Steps, now.Finally
+	adapted := planRecord(e.plan)
+	recorded.Steps, recorded.Finally = adapted.Steps, adapted.Finally
 	return &recorded, nil
 }
 
@@ -107,6 +107,7 @@ func (e *executor) followRecordedSteps(recorded []journal.StepRecord) {
 		lifecycle.Conflict.Errorf("%w; continue the job to replan its remaining steps", errStepsDiffer),
 	)
 	isIntact := !e.hasBegunAny(steps, "", disrupts)
+
 	e.plan.Steps = nil
 	for i, s := range steps {
 		if e.hasSucceeded(s) || e.divergence != nil {
@@ -114,6 +115,7 @@ func (e *executor) followRecordedSteps(recorded []journal.StepRecord) {
 			continue
 		}
 
+		// The steps before the next recorded one are those that this program has added.
 		added := slices.IndexFunc(rest, func(s lifecycle.Step) bool { return isRecorded(recorded, s) })
 		isNextInPlan := added >= 0 && matchesRecord(rest[added], recorded[i])
 		canEndSafely := isIntact && !e.intents[s.ID]
@@ -126,6 +128,7 @@ func (e *executor) followRecordedSteps(recorded []journal.StepRecord) {
 		}
 		e.plan.Steps = append(e.plan.Steps, s)
 	}
+
 	if len(rest) > 0 && e.divergence == nil {
 		e.divergence = &divergence{len(e.plan.Steps), cause}
 	}
