@@ -60,7 +60,7 @@ func (s *State) clearBlockers() {
 // blockRun records why the host's run cannot begin or continue.
 func (h *hostRun) blockRun(err error) {
 	awaited := "another attempt"
-	if h.isLockedError(err) {
+	if isLockedError(err) {
 		awaited = "another run"
 	}
 	h.blockers.Set(waitForStart, awaited+": "+lifecycle.CauseText(err))

@@ -17,6 +17,7 @@ func (h *hostRun) attachRun(ctx context.Context, res hostResult) hostResult {
 	if res.isOpen || h.coord.rollout.Conclude == nil {
 		return res
 	}
+
 	var err error
 	res.run, err = journal.ReadStatus(ctx, h.journal, h.id)
 	if err != nil && !errors.Is(err, lifecycle.NotFound) { // the next owner reads the run again
@@ -31,9 +32,9 @@ const (
 	verifiedHostData = `"verified"`
 )
 
-// applyConclusion completes the result record of a host and reports whether to write the record.
-func (c *coordinator) applyConclusion(ctx context.Context, run journal.Status, rec *journal.Record) bool {
-	if run.Run == "" {
+// applyConclusion calls [Rollout.Conclude] and completes the host's result record.
+func (c *coordinator) applyConclusion(ctx context.Context, run journal.Status, rec *journal.Record) (mayRecord bool) {
+	if run.Run == "" { // there is no hook, or the host has no run
 		return true
 	}
 
@@ -47,8 +48,18 @@ func (c *coordinator) applyConclusion(ctx context.Context, run journal.Status, r
 		return false
 	}
 
+	amendResult(rec, conclusion)
+	if conclusion.Halt != "" {
+		return c.haltBeforeResult(ctx, conclusion.Halt)
+	}
+	return true
+}
+
+// amendResult changes a host's result record as the conclusion asks.
+func amendResult(rec *journal.Record, conclusion rollout.Conclusion) {
 	if conclusion.Deferred != "" && rec.Outcome == lifecycle.OutcomeDone {
-		rec.Outcome, rec.Kind = lifecycle.OutcomeDeferred, lifecycle.Deferred
+		rec.Outcome = lifecycle.OutcomeDeferred
+		rec.Kind = lifecycle.Deferred
 		rec.Message = conclusion.Deferred
 	}
 	if conclusion.Note != "" && rec.Message != "" {
@@ -68,8 +79,6 @@ func (c *coordinator) applyConclusion(ctx context.Context, run journal.Status, r
 	if conclusion.Skipped && rec.Outcome == lifecycle.OutcomeDone {
 		rec.Outcome = lifecycle.OutcomeSkipped
 	}
-
-	return conclusion.Halt == "" || c.haltBeforeResult(ctx, conclusion.Halt)
 }
 
 // progress returns the state for a hook. The result is valid until the next call.
@@ -80,6 +89,7 @@ func (c *coordinator) progress() rollout.Progress {
 		isActive := isStartable || h.isRunning()
 		return h.hasFailedBefore && isActive
 	})
+
 	for i := range c.state.Hosts {
 		h := &c.state.Hosts[i]
 		waitsForFailedHosts := failedGoFirst && h.isWaiting() && !h.hasFailedBefore
@@ -88,6 +98,7 @@ func (c *coordinator) progress() rollout.Progress {
 			Held: h.Held != "" || waitsForFailedHosts, NotYet: h.NotYet,
 		})
 	}
+
 	return rollout.Progress{
 		Hosts: c.hostProgress, Paused: c.state.Paused, Canceled: c.state.Canceled, Halted: c.state.Halted,
 	}

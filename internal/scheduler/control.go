@@ -98,6 +98,7 @@ func (c Control) recordRequestInJournal(ctx context.Context, action, host, reaso
 	if err := c.checkActionApplicable(ctx, action, host); err != nil {
 		return lifecycle.Wrap(err, host)
 	}
+
 	now := time.Now
 	if c.Now != nil {
 		now = c.Now
@@ -105,8 +106,8 @@ func (c Control) recordRequestInJournal(ctx context.Context, action, host, reaso
 	if host != "" {
 		action += " " + host
 	}
-	return lifecycle.Wrap(c.Journal.Signal(ctx, c.Rollout,
-		journal.Request{Action: action, Actor: c.Actor, Reason: reason, Time: now().UTC()}), host)
+	request := journal.Request{Action: action, Actor: c.Actor, Reason: reason, Time: now().UTC()}
+	return lifecycle.Wrap(c.Journal.Signal(ctx, c.Rollout, request), host)
 }
 
 // checkActionApplicable returns an error if a request can have no effect.
@@ -115,6 +116,7 @@ func (c Control) checkActionApplicable(ctx context.Context, action, host string)
 	if err != nil {
 		return err
 	}
+
 	i, known := s.Hosts.indexByHost()[host]
 	perHost := action == ActionHold || action == ActionUnhold || action == ActionSkip
 	cancelsRetriableJob := action == journal.ActionCancel && IsRetriable(s.State)

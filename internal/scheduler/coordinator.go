@@ -164,25 +164,9 @@ func (c *coordinator) decideAndWait(ctx context.Context) lifecycle.State {
 	c.callAdmitHook(ctx)
 	c.state.clampFutureTimes(c.Now())
 
-	var next Decision
-	c.disruptions.read = readNoHosts
-	for again := true; again && c.stopCause == nil; {
-		if c.windDownCause() != nil {
-			return lifecycle.StateOpen
-		}
-		next = c.rules.decideNext(&c.state, c.Now())
-		if c.refreshDisruptions(ctx, next) {
-			c.pollControlRequests(ctx) // Unavailable may have been slow
-			continue
-		}
-		if isCurrent := c.reserveNextHost(ctx, &next); !isCurrent {
-			return lifecycle.StateOpen
-		}
-		again = c.applyDecision(ctx, next)
-	}
-
+	next, isCurrent := c.applyDecisionsUntilIdle(ctx)
 	switch {
-	case c.stopCause != nil:
+	case !isCurrent || c.stopCause != nil:
 		return lifecycle.StateOpen
 	case next.Done:
 		return next.State
@@ -200,6 +184,30 @@ func (c *coordinator) decideAndWait(ctx context.Context) lifecycle.State {
 	c.recordBlockReasons(next.Reasons)
 	c.waitForEvent(ctx, next.WaitUntil)
 	return lifecycle.StateOpen
+}
+
+// applyDecisionsUntilIdle makes and applies decisions until there is nothing to do right now, and
+// returns the last one. If isCurrent is false, the caller must read the requests and start over.
+func (c *coordinator) applyDecisionsUntilIdle(ctx context.Context) (next Decision, isCurrent bool) {
+	c.disruptions.read = readNoHosts
+	for c.stopCause == nil {
+		if c.windDownCause() != nil {
+			return next, false
+		}
+
+		next = c.rules.decideNext(&c.state, c.Now())
+		if c.refreshDisruptions(ctx, next) {
+			c.pollControlRequests(ctx) // Unavailable may have been slow
+			continue
+		}
+		if !c.reserveNextHost(ctx, &next) {
+			return next, false
+		}
+		if decideAgain := c.applyDecision(ctx, next); !decideAgain {
+			break
+		}
+	}
+	return next, true
 }
 
 func (c *coordinator) callAdmitHook(ctx context.Context) {
@@ -224,7 +232,7 @@ func (c *coordinator) callAdmitHook(ctx context.Context) {
 }
 
 // applyDecision carries out a decision and reports whether to decide again immediately.
-func (c *coordinator) applyDecision(ctx context.Context, next Decision) bool {
+func (c *coordinator) applyDecision(ctx context.Context, next Decision) (decideAgain bool) {
 	c.state.updateDeadlineTimers(next, c.Now())
 	if next.Halt != "" {
 		c.recordHalt(ctx, next.Halt, next.SuggestedLimit)
@@ -253,12 +261,12 @@ func (c *coordinator) applyDecision(ctx context.Context, next Decision) bool {
 			return c.stopCause == nil
 		}
 	}
-	return len(next.Start)+len(next.Defer) > 0
+	return next.startsOrDefers()
 }
 
 // callConfirmHookOnce calls Confirm unless it has already passed, and reports whether hosts may
 // start.
-func (c *coordinator) callConfirmHookOnce(ctx context.Context) bool {
+func (c *coordinator) callConfirmHookOnce(ctx context.Context) (mayStart bool) {
 	if c.isConfirmed || c.rollout.Confirm == nil {
 		return true
 	}
@@ -286,7 +294,8 @@ func (c *coordinator) recordHalt(ctx context.Context, reason string, suggestedLi
 		return
 	}
 
-	c.state.Halted, c.state.SuggestedLimit = reason, suggestedLimit
+	c.state.Halted = reason
+	c.state.SuggestedLimit = suggestedLimit
 	c.emitEvent(lifecycle.Event{Type: lifecycle.EventWait, Detail: "halted: " + reason, SuggestedLimit: suggestedLimit})
 }
 
@@ -299,7 +308,7 @@ func (c *coordinator) stopRollout(cause error) {
 }
 
 func (c *coordinator) pollInterval() time.Duration {
-	return orDefault(c.rollout.PollInterval, rollout.DefaultPollInterval)
+	return cmp.Or(c.rollout.PollInterval, rollout.DefaultPollInterval)
 }
 
 // waitForEvent returns when a new decision may be due.
@@ -324,7 +333,7 @@ func (c *coordinator) waitForEvent(ctx context.Context, until time.Time) {
 	case res := <-c.results:
 		c.handleHostResult(ctx, res)
 	}
-	c.drainHostResults(ctx)
+	c.handlePendingResults(ctx)
 }
 
 func errInterrupted(ctx context.Context) error {

@@ -3,6 +3,7 @@ package scheduler
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
@@ -12,11 +13,11 @@ import (
 
 // Check returns a [lifecycle.Invalid] error for an invalid policy or list of hosts.
 func (r *Rollout) Check() error {
-	a, err := r.buildPlanArgs()
+	args, err := r.buildPlanArgs()
 	if err != nil {
 		return lifecycle.Wrap(err, "")
 	}
-	_, err = newDecider(a.Policy, a.initialState().Hosts)
+	_, err = newDecider(args.Policy, args.initialState().Hosts)
 	return lifecycle.Wrap(err, "")
 }
 
@@ -52,20 +53,26 @@ func Reopen(
 	ctx context.Context, old Status, how Reopening, admit func(Status) error, opts ...lifecycle.Option,
 ) error {
 	c := (&Rollout{ID: old.Run}).newCoordinator(opts)
-	err := lifecycle.Wait(ctx, "the last owner of job "+old.Run, time.Second, 10*time.Second,
-		func(ctx context.Context) (_ bool, _ string, err error) {
-			c.lease, err = c.Journal.Acquire(ctx, old.Target, old.Run, c.Owner)
-			if errors.As(err, new(*lifecycle.LockedError)) {
-				if now, readErr := Load(ctx, c.Journal, old.Run); readErr == nil && now.rev == old.rev {
-					return false, err.Error(), nil // the rollout has ended, and its owner is about to release it
-				}
-			}
-			return err == nil, "", err
-		})
-	if err != nil {
+	if err := c.acquireFromLastOwner(ctx, old); err != nil {
 		return lifecycle.Wrap(err, "")
 	}
-	return lifecycle.Wrap(errors.Join(c.reopenRollout(ctx, old, how, admit), c.releaseLease(ctx)), "")
+
+	err := c.reopenRollout(ctx, old, how, admit)
+	return lifecycle.Wrap(errors.Join(err, c.releaseLease(ctx)), "")
+}
+
+// acquireFromLastOwner takes the lease of an ended rollout, whose owner may still be releasing it.
+func (c *coordinator) acquireFromLastOwner(ctx context.Context, old Status) error {
+	acquire := func(ctx context.Context) (_ bool, _ string, err error) {
+		c.lease, err = c.Journal.Acquire(ctx, old.Target, old.Run, c.Owner)
+		if errors.As(err, new(*lifecycle.LockedError)) {
+			if current, readErr := Load(ctx, c.Journal, old.Run); readErr == nil && current.rev == old.rev {
+				return false, err.Error(), nil // no other process has reopened it, so keep waiting
+			}
+		}
+		return err == nil, "", err
+	}
+	return lifecycle.Wait(ctx, "the last owner of job "+old.Run, time.Second, 10*time.Second, acquire)
 }
 
 func (c *coordinator) reopenRollout(ctx context.Context, old Status, how Reopening, admit func(Status) error) error {
@@ -94,7 +101,7 @@ func (c *coordinator) reopenRollout(ctx context.Context, old Status, how Reopeni
 		}
 	}
 
-	s, err := statusFromRecords(append(records[:len(records):len(records)], retry), requests)
+	s, err := statusFromRecords(append(slices.Clip(records), retry), requests)
 	if err != nil {
 		return err
 	}
@@ -109,8 +116,9 @@ func (r *Rollout) replacementPlanRecord(old Status) (*journal.PlanRecord, error)
 	if err := r.Check(); err != nil {
 		return nil, err
 	}
-	a, _ := r.buildPlanArgs() // checked
-	state := a.initialState()
+
+	args, _ := r.buildPlanArgs() // cannot fail after Check
+	state := args.initialState()
 	index := state.indexByHost()
 	for _, h := range old.Hosts.Hosts {
 		if _, stays := index[h.Host]; !stays && h.Attempts > 0 {
@@ -121,5 +129,5 @@ func (r *Rollout) replacementPlanRecord(old Status) (*journal.PlanRecord, error)
 		return nil, lifecycle.Invalid.Errorf("job %s cannot change between reading and writing; submit a new one",
 			old.Run)
 	}
-	return a.toPlanRecord(old.Run)
+	return args.toPlanRecord(old.Run)
 }

@@ -35,10 +35,10 @@ type State struct {
 
 	isRepeatedCall bool                // the last reopening was an automatic retry
 	hasAdmitHook   bool                // the kind chooses the order of its hosts
-	keepsGoing     bool                // see [Rollout.KeepGoing]
+	keepsGoing     bool                // the failure budget applies only once all hosts have ended
 	lastWait       string              // the last reported reason why nothing is started
-	needs          map[string][]string // see [Rollout.Needs]
-	deferrals      map[string]error    // see [Rollout.Deferred]
+	needs          map[string][]string // by group: the groups whose deferral also defers this one
+	deferrals      map[string]error    // by host: why it is deferred without an attempt
 }
 
 // HostState is the state of one host of a rollout: waiting, running or ended.
@@ -73,8 +73,8 @@ type HostState struct {
 	wasOvertaken bool // a later host was changed while this one was deferred
 	needsNewRun  bool // the next attempt needs a new run, even if the last run is done
 
-	lacksChange bool // the host is idle and not verified, so it has not tested the change
-	hasSoaked   bool // a health gate has passed since the host was done
+	hasNotTestedChange bool // the host is idle and not verified, so it has not tested the change
+	hasSoaked          bool // a health gate has passed since the host was done
 
 	hasFailedBefore bool // the result before the last reset was a failure other than a cancellation
 }
@@ -108,6 +108,8 @@ type Decision struct {
 	// SuggestedLimit is set with Halt if that MaxUnavailable would have avoided the halt.
 	SuggestedLimit int
 }
+
+func (d *Decision) startsOrDefers() bool { return len(d.Start) > 0 || len(d.Defer) > 0 }
 
 // BlockReason is one reason why no further host is started now.
 type BlockReason struct {
@@ -146,18 +148,18 @@ func (b BlockReason) String() string {
 // An invalid policy is a decision to halt. Each call reads the time zone data of the policy's
 // windows.
 func Decide(p rollout.Policy, s State, now time.Time) Decision {
-	r, err := newDecider(p, s.Hosts)
+	dec, err := newDecider(p, s.Hosts)
 	if err != nil {
 		return Decision{Halt: err.Error(), Done: true, State: lifecycle.StateFailed}
 	}
-	return r.decideNext(&s, now)
+	return dec.decideNext(&s, now)
 }
 
 // decider is a policy, prepared for the hosts of one rollout. A decider is not safe for
 // concurrent use.
 type decider struct {
 	rollout.Policy
-	width          int
+	width          int   // limit of running hosts
 	maxUnavailable int   // limit of unavailable hosts
 	wave           []int // by host
 	group          []int // by host
@@ -177,40 +179,40 @@ type decider struct {
 
 	after         [][]int // by group: the groups that must have ended before; nil when the policy has none
 	waitsForGroup []bool  // scratch, by group: an earlier group has not ended
-	awaitsRepair  []bool  // scratch, by host: see markHostsAwaitingRepairs
+	awaitsRepair  []bool  // scratch, by host: the failed hosts must be repaired first
 }
 
 type attemptCount struct{ hosts, failed int }
 
 // hostCounts counts the hosts by their state.
 type hostCounts struct {
-	running        int
-	unavailable    int
-	waiting        int // includes hosts that are held or out of service
-	nextWave       int // first wave with a host that can start now; decider.waves if there is none
-	lastOpenedWave int // the last wave with a host that was started
-	runningIndex   int // index of a running host, or -1
-	blockedWaiting int // waiting hosts that are blocked for a reason other than a hold
-	deferred       int
-	canaryOpen     bool
-	canaryFail     int  // 1-based index of the first failed canary, or 0
-	phaseFail      int  // 1-based index of a failed BeforeJob or AfterJob, or 0
-	awaitsFirst    bool // BeforeJob is not done
-	awaitsHosts    bool // a host before AfterJob has not ended
-	all            attemptCount
-	lastEnd        time.Time // when the last host ended
+	running         int
+	unavailable     int
+	waiting         int // includes hosts that are held or out of service
+	nextWave        int // first wave with a host that can start now; decider.waves if there is none
+	lastOpenedWave  int // the last wave with a host that was started
+	runningIndex    int // index of a running host, or -1
+	blockedWaiting  int // waiting hosts that are blocked for a reason other than a hold
+	deferred        int
+	hasOpenCanary   bool // a canary is waiting or running
+	failedCanary    int  // 1-based index of the first failed canary, or 0
+	failedPhase     int  // 1-based index of a failed BeforeJob or AfterJob, or 0
+	awaitsBeforeJob bool // BeforeJob is not done
+	awaitsHosts     bool // a host before AfterJob has not ended
+	all             attemptCount
+	lastEnd         time.Time // when the last host ended
 }
 
 func newDecider(p rollout.Policy, hosts []HostState) (*decider, error) {
-	ws, err := parseWindows(p)
+	windows, err := parseWindows(p)
 	if err != nil {
 		return nil, err
 	}
 
 	dec := &decider{
-		Policy: p, width: max(1, p.MaxConcurrent), windows: ws, group: make([]int, len(hosts)), end: len(hosts),
+		Policy: p, width: max(1, p.MaxConcurrent), windows: windows, end: len(hosts),
+		group: make([]int, len(hosts)), awaitsRepair: make([]bool, len(hosts)),
 	}
-	dec.awaitsRepair = make([]bool, len(hosts))
 	dec.findJobPhases(hosts)
 	dec.assignWavesAroundJobPhases(p.Canary)
 
@@ -219,33 +221,49 @@ func newDecider(p rollout.Policy, hosts []HostState) (*decider, error) {
 		dec.maxUnavailable = p.MaxUnavailable.HostCount(dec.end - dec.first)
 	}
 
+	groups := dec.assignGroups(hosts)
+	dec.orderGroups(groups)
+	dec.perGroup = make([]int, len(groups))
+	return dec, nil
+}
+
+// assignGroups numbers the groups in the order of their first hosts, and returns the numbers.
+func (dec *decider) assignGroups(hosts []HostState) map[string]int {
 	groups := map[string]int{}
 	for i := range hosts {
 		name := hosts[i].Group
 		if _, ok := groups[name]; !ok {
 			groups[name] = len(groups)
-			width, named := p.MaxByGroup[name]
+			width, named := dec.MaxByGroup[name]
 			if !named {
-				width = p.MaxPerGroup
+				width = dec.MaxPerGroup
 			}
 			dec.groupWidth = append(dec.groupWidth, width)
 		}
 		dec.group[i] = groups[name]
 	}
+	return groups
+}
 
-	if len(p.After) > 0 {
-		dec.after, dec.waitsForGroup = make([][]int, len(groups)), make([]bool, len(groups))
+// orderGroups translates Policy.After into group numbers.
+func (dec *decider) orderGroups(groups map[string]int) {
+	if len(dec.After) == 0 {
+		return
 	}
-	for name, others := range p.After {
+
+	dec.after = make([][]int, len(groups))
+	dec.waitsForGroup = make([]bool, len(groups))
+	for name, others := range dec.After {
+		group, ok := groups[name]
+		if !ok {
+			continue
+		}
 		for _, other := range others {
-			g, ok := groups[name]
-			if before, known := groups[other]; ok && known && before < g { // earlier groups only, to avoid cycles
-				dec.after[g] = append(dec.after[g], before)
+			if before, ok := groups[other]; ok && before < group { // earlier groups only, to avoid cycles
+				dec.after[group] = append(dec.after[group], before)
 			}
 		}
 	}
-	dec.perGroup = make([]int, len(groups))
-	return dec, nil
 }
 
 func (dec *decider) findJobPhases(hosts []HostState) {
@@ -261,7 +279,8 @@ func (dec *decider) findJobPhases(hosts []HostState) {
 // without counting either.
 func (dec *decider) assignWavesAroundJobPhases(canaries int) {
 	p := dec.Policy
-	p.Canary, dec.canaries = canaries, canaries
+	p.Canary = canaries
+	dec.canaries = canaries
 	dec.wave = append(make([]int, dec.first), assignWaves(p, dec.end-dec.first)...)
 	if dec.end < len(dec.group) {
 		dec.wave = append(dec.wave, dec.wave[dec.end-1])
@@ -291,8 +310,9 @@ func (dec *decider) decideNext(s *State, now time.Time) Decision {
 	startsNoMore := c.waiting == 0 || halted != "" || s.Canceled != ""
 	switch {
 	case c.running == 0 && startsNoMore:
-		d.Done, d.State = true, dec.finalState(s, halted)
-	case c.waiting == 0:
+		d.Done = true
+		d.State = dec.finalState(s, halted)
+	case c.waiting == 0: // only running hosts are left
 	case halted != "":
 		d.addBlockReason(BlockReason{Rule: "halted", Detail: halted})
 	case s.Canceled != "":
@@ -312,12 +332,14 @@ func (dec *decider) decideNext(s *State, now time.Time) Decision {
 }
 
 func (dec *decider) finalState(s *State, halted string) lifecycle.State {
+	c := &dec.counts
+	isIncomplete := c.waiting > 0 || c.deferred > 0 || c.all.failed > 0 || c.failedPhase > 0
 	switch {
 	case halted != "":
 		return lifecycle.StateFailed
-	case s.Canceled != "" && dec.counts.waiting+dec.counts.deferred+dec.counts.all.failed+dec.counts.phaseFail > 0:
+	case s.Canceled != "" && isIncomplete:
 		return lifecycle.StateCanceled
-	case dec.counts.deferred > 0:
+	case c.deferred > 0:
 		return lifecycle.StateDeferred
 	}
 	return lifecycle.StateDone
@@ -328,15 +350,17 @@ func (dec *decider) finalState(s *State, halted string) lifecycle.State {
 // at its concurrency limit, paused or waiting for its start time starts no host anyway. Between
 // waves, the only hosts that can start are those still waiting from an earlier wave.
 func (dec *decider) dependsOnDisruptions(s *State, d Decision) bool {
-	if len(d.Start)+len(d.Defer) > 0 || d.CheckHealth || d.Blocked || d.Halt != "" {
+	if d.startsOrDefers() || d.CheckHealth || d.Blocked || d.Halt != "" {
 		return true
 	}
-	return len(d.Reasons) > 0 && !slices.ContainsFunc(d.Reasons, func(b BlockReason) bool {
+
+	blocksRegardless := func(b BlockReason) bool {
 		if b.Rule == "wave" || b.Rule == "soak" {
 			return !dec.hasWaitingHostInOpenWave(s)
 		}
 		return slices.Contains([]string{"max-concurrent", "paused", "halted", "not-before", "window"}, b.Rule)
-	})
+	}
+	return len(d.Reasons) > 0 && !slices.ContainsFunc(d.Reasons, blocksRegardless)
 }
 
 func (dec *decider) hasWaitingHostInOpenWave(s *State) bool {
@@ -360,7 +384,7 @@ func (dec *decider) countHosts(s *State) {
 	dec.markGroupsAwaitingOthers(s)
 
 	c := &dec.counts
-	c.awaitsFirst = dec.first > 0 && s.Hosts[0].Outcome != lifecycle.OutcomeDone
+	c.awaitsBeforeJob = dec.first > 0 && s.Hosts[0].Outcome != lifecycle.OutcomeDone
 	c.awaitsHosts = dec.end < len(s.Hosts) &&
 		slices.ContainsFunc(s.Hosts[:dec.end], func(h HostState) bool { return h.Outcome == "" })
 
@@ -400,8 +424,9 @@ func (dec *decider) markGroupsAwaitingOthers(s *State) {
 }
 
 func (dec *decider) waitsForEarlierGroup(i int) bool {
-	switch {
-	case i >= dec.first && dec.counts.awaitsFirst, i >= dec.end && dec.counts.awaitsHosts, dec.awaitsRepair[i]:
+	waitsForBeforeJob := i >= dec.first && dec.counts.awaitsBeforeJob
+	waitsForAllHosts := i >= dec.end && dec.counts.awaitsHosts
+	if waitsForBeforeJob || waitsForAllHosts || dec.awaitsRepair[i] {
 		return true
 	}
 	return dec.after != nil && dec.waitsForGroup[dec.group[i]]
@@ -411,8 +436,9 @@ func (dec *decider) countEndedHost(h *HostState, i int) {
 	if h.Outcome == lifecycle.OutcomeSkipped {
 		return
 	}
-	c, w := &dec.counts, dec.wave[i]
-	c.lastOpenedWave = max(c.lastOpenedWave, w)
+
+	c := &dec.counts
+	c.lastOpenedWave = max(c.lastOpenedWave, dec.wave[i])
 	if dec.Waves.Soak > 0 && h.Ended.After(c.lastEnd) {
 		c.lastEnd = h.Ended
 	}
@@ -422,17 +448,18 @@ func (dec *decider) countEndedHost(h *HostState, i int) {
 func (dec *decider) countSuccessOrFailure(i int, failed bool) {
 	if dec.isJobPhase(i) {
 		if failed {
-			dec.counts.phaseFail = i + 1
+			dec.counts.failedPhase = i + 1
 		}
 		return
 	}
+
 	dec.counts.all.hosts++
 	if !failed {
 		return
 	}
 	dec.counts.all.failed++
-	if dec.isCanary(i) && dec.counts.canaryFail == 0 {
-		dec.counts.canaryFail = i + 1
+	if dec.isCanary(i) && dec.counts.failedCanary == 0 {
+		dec.counts.failedCanary = i + 1
 	}
 }
 
@@ -442,7 +469,7 @@ func (dec *decider) countWaitingHost(h *HostState, i int) {
 	// A canary that is waiting for an earlier group does not hold up the next wave, because that
 	// group may contain a replaced canary, which itself waits for the next wave.
 	if dec.isCanary(i) && !dec.waitsForEarlierGroup(i) {
-		c.canaryOpen = true
+		c.hasOpenCanary = true
 	}
 	switch {
 	case !h.isBlockedFromStarting() && !dec.waitsForEarlierGroup(i):
@@ -458,22 +485,23 @@ func (dec *decider) countRunningHost(i int) {
 	c.unavailable++
 	c.runningIndex = i
 	c.lastOpenedWave = max(c.lastOpenedWave, dec.wave[i])
-	c.canaryOpen = c.canaryOpen || dec.isCanary(i)
+	c.hasOpenCanary = c.hasOpenCanary || dec.isCanary(i)
 	dec.perGroup[dec.group[i]]++
 }
 
 // haltReason returns why the rollout must halt, or "".
 func (dec *decider) haltReason(s *State) string {
 	c := &dec.counts
-	if c.phaseFail > 0 {
-		return s.Hosts[c.phaseFail-1].Host + " failed"
+	if c.failedPhase > 0 {
+		return s.Hosts[c.failedPhase-1].Host + " failed"
 	}
-	if c.canaryFail > 0 {
-		return "the canary " + s.Hosts[c.canaryFail-1].Host + " failed"
+	if c.failedCanary > 0 {
+		return "the canary " + s.Hosts[c.failedCanary-1].Host + " failed"
 	}
 	if s.keepsGoing && c.waiting+c.running > 0 {
 		return ""
 	}
+
 	excess := dec.describeFailureBudgetExcess(dec.Budget.Total, c.all)
 	switch {
 	case excess == "":
@@ -484,15 +512,16 @@ func (dec *decider) haltReason(s *State) string {
 	return formatFailedHosts(s) + " failed: " + excess
 }
 
-// describeFailureBudgetExcess describes how the number of failed hosts exceeds a, or returns "".
-func (dec *decider) describeFailureBudgetExcess(a rollout.IntOrPercent, t attemptCount) string {
-	hasCountLimit := a.Count > 0 || a.Percent == 0
-	if hasCountLimit && t.failed > a.Count {
-		return fmt.Sprintf("%d of %d (the failure budget is %d)", t.failed, t.hosts, a.Count)
+// describeFailureBudgetExcess describes how the failures exceed the budget, or returns "".
+func (dec *decider) describeFailureBudgetExcess(budget rollout.IntOrPercent, tried attemptCount) string {
+	hasCountLimit := budget.Count > 0 || budget.Percent == 0
+	if hasCountLimit && tried.failed > budget.Count {
+		return fmt.Sprintf("%d of %d (the failure budget is %d)", tried.failed, tried.hosts, budget.Count)
 	}
-	enough := t.hosts >= dec.Budget.MinTried
-	if a.Percent > 0 && enough && t.failed*100 > a.Percent*t.hosts {
-		return fmt.Sprintf("%d of %d (the failure budget is %d%%)", t.failed, t.hosts, a.Percent)
+
+	hasTriedEnough := tried.hosts >= dec.Budget.MinTried
+	if budget.Percent > 0 && hasTriedEnough && tried.failed*100 > budget.Percent*tried.hosts {
+		return fmt.Sprintf("%d of %d (the failure budget is %d%%)", tried.failed, tried.hosts, budget.Percent)
 	}
 	return ""
 }
@@ -520,18 +549,18 @@ func (dec *decider) decideHostsToStart(s *State, now time.Time, d *Decision) {
 		return
 	}
 
-	later := dec.isTooEarlyToStart(now, d)
+	isTooEarly := dec.isTooEarlyToStart(now, d)
 	wave, ok := dec.lastStartableWave(s, now, d)
 	slots := dec.width - dec.counts.running
 	switch {
-	case !ok:
+	case !ok: // lastStartableWave has added the reason
 	case slots <= 0:
 		d.addBlockReason(BlockReason{Rule: "max-concurrent", Current: dec.counts.running, Limit: dec.width})
 	default:
 		dec.selectHostsToStart(s, wave, slots, d)
 	}
 
-	if later { // the other rules were still evaluated, because their deadlines keep running
+	if isTooEarly { // the other rules were still evaluated, because their deadlines keep running
 		d.Start = nil
 	} else if taken := dec.listTakenHosts(s, d); len(taken) > 0 {
 		*d = Decision{Defer: taken}
@@ -540,18 +569,18 @@ func (dec *decider) decideHostsToStart(s *State, now time.Time, d *Decision) {
 
 // isTooEarlyToStart reports whether NotBefore or a window forbids every start now, and adds the
 // reasons.
-func (dec *decider) isTooEarlyToStart(now time.Time, d *Decision) (later bool) {
+func (dec *decider) isTooEarlyToStart(now time.Time, d *Decision) (isTooEarly bool) {
 	if now.Before(dec.NotBefore) {
 		d.addBlockReason(BlockReason{Rule: "not-before", Detail: "the rollout begins", Until: dec.NotBefore})
 		d.wakeNoLaterThan(dec.NotBefore)
-		later = true
+		isTooEarly = true
 	}
 	if closed, until := dec.isOutsideTimeWindows(now); closed {
 		d.addBlockReason(BlockReason{Rule: "window", Detail: "the windows are closed", Until: until})
 		d.wakeNoLaterThan(until)
-		later = true
+		isTooEarly = true
 	}
-	return later
+	return isTooEarly
 }
 
 // isOutsideTimeWindows reports whether all windows are closed, and until when. The caller has
@@ -571,11 +600,12 @@ func (dec *decider) isOutsideTimeWindows(now time.Time) (bool, time.Time) {
 // is added to d.
 func (dec *decider) lastStartableWave(s *State, now time.Time, d *Decision) (wave int, ok bool) {
 	c := &dec.counts
+	isOnlyAfterJobLeft := c.waiting == 1 && dec.end < len(s.Hosts) && s.Hosts[dec.end].isWaiting()
 	switch {
 	case c.nextWave == dec.waves: // every waiting host is held, is out of service, or depends on such a host
 		dec.addBlockedHostReasons(s, d)
 		return 0, false
-	case c.waiting == 1 && c.deferred > 0 && dec.end < len(s.Hosts) && s.Hosts[dec.end].isWaiting(): // only AfterJob waits
+	case isOnlyAfterJobLeft && c.deferred > 0:
 		return c.nextWave, true
 	case c.nextWave <= c.lastOpenedWave:
 		return c.lastOpenedWave, true
@@ -585,7 +615,7 @@ func (dec *decider) lastStartableWave(s *State, now time.Time, d *Decision) (wav
 				dec.waves, c.running),
 		})
 		return 0, false
-	case c.canaryOpen:
+	case c.hasOpenCanary:
 		dec.addBlockedHostReasons(s, d)
 		d.addBlockReason(BlockReason{Rule: "canary", Detail: "the canaries have not all succeeded"})
 		return 0, false
@@ -620,9 +650,11 @@ func (dec *decider) requestHealthCheckOrHalt(s *State, now time.Time, d *Decisio
 		d.Halt = fmt.Sprintf("the health gate before wave %d of %d did not pass within %v: %s", dec.counts.nextWave+1,
 			dec.waves, healthDeadline,
 			cmp.Or(s.Unhealthy, "the checks have not run yet"))
-		d.Done, d.State = true, lifecycle.StateFailed // nothing runs between two waves
+		d.Done = true // nothing runs between two waves
+		d.State = lifecycle.StateFailed
 		return
 	}
+
 	d.CheckHealth = true
 	d.wakeNoLaterThan(deadline)
 	d.addBlockReason(BlockReason{Rule: "health",
@@ -632,37 +664,39 @@ func (dec *decider) requestHealthCheckOrHalt(s *State, now time.Time, d *Decisio
 
 // selectHostsToStart adds the first hosts that no rule blocks to d.Start, up to slots of them.
 func (dec *decider) selectHostsToStart(s *State, wave, slots int, d *Decision) {
-	only := dec.currentSerialGroup(s, wave)
+	serialGroup := dec.currentSerialGroup(s, wave)
 	unavailable := dec.counts.unavailable
-	var limited, grouped, serial int // number of hosts that each rule blocks
-	var most int                     // width of the last full group
-	inGroup := nameList{}
+	var overLimit, inOtherGroup int // number of hosts that each rule blocks
+	var inFullGroup nameList
+	var fullGroupWidth int
+
 	for i := range s.Hosts {
 		isPastWave := dec.wave[i] > wave && !s.Hosts[i].wasOvertaken
 		if len(d.Start) == slots || isPastWave {
 			break
 		}
+
 		h, group := &s.Hosts[i], dec.group[i]
-		if !h.isWaiting() || dec.wave[i] > wave || h.NotYet || h.isBlockedFromStarting() ||
-			dec.waitsForEarlierGroup(i) {
+		if !dec.isCandidate(h, i, wave) || h.NotYet {
 			continue
 		}
-		more := 1
+		newlyUnavailable := 1
 		if h.Disruption != nil {
-			more = 0 // an unavailable host is counted already
+			newlyUnavailable = 0 // an unavailable host is counted already
 		}
+		exceedsLimit := newlyUnavailable > 0 && unavailable+newlyUnavailable > dec.maxUnavailable
+
 		switch {
-		case only >= 0 && group != only:
-			serial++
+		case serialGroup >= 0 && group != serialGroup:
+			inOtherGroup++
 		case dec.groupWidth[group] > 0 && dec.perGroup[group] >= dec.groupWidth[group]:
-			grouped++
-			most = dec.groupWidth[group]
-			inGroup.addName(h.Host)
-		case i < dec.end && more > 0 && unavailable+more > dec.maxUnavailable: // AfterJob disrupts no host
-			limited++
+			fullGroupWidth = dec.groupWidth[group]
+			inFullGroup.addName(h.Host)
+		case exceedsLimit && i < dec.end: // AfterJob disrupts no host
+			overLimit++
 		default:
 			d.Start = append(d.Start, h.Host)
-			unavailable += more
+			unavailable += newlyUnavailable
 			dec.perGroup[group]++
 		}
 	}
@@ -670,20 +704,23 @@ func (dec *decider) selectHostsToStart(s *State, wave, slots int, d *Decision) {
 		return
 	}
 
-	if grouped > 0 {
-		d.addBlockReason(BlockReason{
-			Rule: "per-group", Detail: fmt.Sprintf("the group's limit of %d is reached: %s", most, inGroup.String()),
-		})
+	if inFullGroup.count > 0 {
+		detail := fmt.Sprintf("the group's limit of %d is reached: %s", fullGroupWidth, inFullGroup.String())
+		d.addBlockReason(BlockReason{Rule: "per-group", Detail: detail})
 	}
-	if serial > 0 {
-		d.addBlockReason(BlockReason{
-			Rule: "serial", Detail: fmt.Sprintf("%d nodes are waiting for another group to end", serial),
-		})
+	if inOtherGroup > 0 {
+		detail := fmt.Sprintf("%d nodes are waiting for another group to end", inOtherGroup)
+		d.addBlockReason(BlockReason{Rule: "serial", Detail: detail})
 	}
-	if limited > 0 { // last, because this reason may end with advice
+	if overLimit > 0 { // last, because this reason may end with advice
 		d.addBlockReason(dec.unavailableBlockReason(s, unavailable))
 		d.Blocked = dec.counts.running+len(d.Start) == 0
 	}
+}
+
+// isCandidate reports whether host i could start in the wave, if the limits allow it.
+func (dec *decider) isCandidate(h *HostState, i, wave int) bool {
+	return h.isWaiting() && dec.wave[i] <= wave && !h.isBlockedFromStarting() && !dec.waitsForEarlierGroup(i)
 }
 
 // currentSerialGroup returns the only group whose hosts may be started; -1 means any group.
@@ -694,13 +731,13 @@ func (dec *decider) currentSerialGroup(s *State, wave int) int {
 	case dec.counts.runningIndex >= 0:
 		return dec.group[dec.counts.runningIndex]
 	}
+
 	last, first := -1, -1
 	if s.LastStarted > 0 && !s.Hosts[s.LastStarted-1].isWaiting() {
 		last = dec.group[s.LastStarted-1]
 	}
 	for i := range s.Hosts {
-		if h := &s.Hosts[i]; dec.wave[i] > wave || !h.isWaiting() || h.isBlockedFromStarting() ||
-			dec.waitsForEarlierGroup(i) {
+		if !dec.isCandidate(&s.Hosts[i], i, wave) {
 			continue
 		}
 		if dec.group[i] == last {
@@ -737,9 +774,9 @@ func (dec *decider) unavailableBlockReason(s *State, unavailable int) BlockReaso
 	reason := BlockReason{Rule: "unavailable", Current: unavailable, Limit: dec.maxUnavailable}
 	reason.Detail = fmt.Sprintf("%d unavailable, and the limit is %d: %s", unavailable, dec.maxUnavailable,
 		cmp.Or(names.String(), "the running nodes of this job"))
-	if names.n >= dec.maxUnavailable { // finishing the running hosts would not free a slot
+	if names.count >= dec.maxUnavailable { // finishing the running hosts would not free a slot
 		reason.Detail += "; return those nodes to service, or replace the job by one with a higher limit"
-		reason.SuggestedLimit = names.n + 1
+		reason.SuggestedLimit = names.count + 1
 	}
 	return reason
 }
@@ -761,17 +798,17 @@ func (dec *decider) addBlockedHostReasons(s *State, d *Decision) {
 		}
 	}
 
-	if excluded.n > 0 {
+	if excluded.count > 0 {
 		d.addBlockReason(BlockReason{
 			Rule: "serial", Detail: excluded.String() + " must wait until the earlier nodes have ended",
 		})
 	}
-	if held.n > 0 {
+	if held.count > 0 {
 		d.addBlockReason(BlockReason{Rule: "held", Detail: held.String()})
 	}
-	if out.n > 0 {
+	if out.count > 0 {
 		d.addBlockReason(BlockReason{
-			Rule: "out", Detail: fmt.Sprintf("%d out of service, to return or skip: %s", out.n, out.String()),
+			Rule: "out", Detail: fmt.Sprintf("%d out of service, to return or skip: %s", out.count, out.String()),
 		})
 		d.Blocked = dec.counts.running == 0
 	}
@@ -783,7 +820,8 @@ func (dec *decider) haltIfBlockedTooLong(s *State, now time.Time, d *Decision) {
 	if !d.Blocked {
 		return
 	}
-	limit := orDefault(time.Duration(dec.DisruptionDeadline), rollout.DefaultDisruptionDeadline)
+
+	limit := cmp.Or(time.Duration(dec.DisruptionDeadline), rollout.DefaultDisruptionDeadline)
 	since := s.BlockedSince
 	if since.IsZero() {
 		since = now
@@ -793,9 +831,11 @@ func (dec *decider) haltIfBlockedTooLong(s *State, now time.Time, d *Decision) {
 		d.wakeNoLaterThan(deadline)
 		return
 	}
+
 	d.Halt = fmt.Sprintf("nothing could be started for %v: %s", limit, formatBlockReasons(d.Reasons))
 	d.SuggestedLimit = SuggestedLimit(d.Reasons)
-	d.Done, d.State = true, lifecycle.StateFailed // nothing runs
+	d.Done = true // nothing runs
+	d.State = lifecycle.StateFailed
 }
 
 // haltIfUnfinishedHostIsTaken halts a blocked rollout if someone else has taken out a host that an
@@ -808,7 +848,8 @@ func haltIfUnfinishedHostIsTaken(s *State, d *Decision) {
 		if h := &s.Hosts[i]; h.isWaiting() && h.isUnfinished && h.Held == "" && isTakenOut(h.Disruption) {
 			d.Halt = fmt.Sprintf("%s is unfinished, but %v; return it to service, then continue the job",
 				h.Host, newTakenOutError(*h.Disruption))
-			d.Done, d.State = true, lifecycle.StateFailed // nothing runs
+			d.Done = true // nothing runs
+			d.State = lifecycle.StateFailed
 			return
 		}
 	}
@@ -826,14 +867,14 @@ func formatBlockReasons(reasons []BlockReason) string {
 // nameList keeps the first few of many names and counts the rest.
 type nameList struct {
 	names []string
-	n     int
+	count int
 }
 
 const maxListedNames = 10
 
 func (l *nameList) addName(name string) {
-	l.n++
-	if l.n <= maxListedNames {
+	l.count++
+	if l.count <= maxListedNames {
 		l.names = append(l.names, name)
 	}
 }
@@ -841,8 +882,8 @@ func (l *nameList) addName(name string) {
 // String returns the names, and the number of further names.
 func (l *nameList) String() string {
 	text := strings.Join(l.names, ", ")
-	if l.n > len(l.names) {
-		text += fmt.Sprintf(" and %d more", l.n-len(l.names))
+	if l.count > len(l.names) {
+		text += fmt.Sprintf(" and %d more", l.count-len(l.names))
 	}
 	return text
 }

@@ -40,7 +40,7 @@ func (h *HostState) mayDefer() bool { return h.isWaiting() && h.Held == "" && !h
 
 // wasPassedOver reports whether the host did not get the change when its turn came.
 func (h *HostState) wasPassedOver() bool {
-	return h.isDeferred() || h.wasOvertaken || h.lacksChange || h.Outcome == lifecycle.OutcomeSkipped
+	return h.isDeferred() || h.wasOvertaken || h.hasNotTestedChange || h.Outcome == lifecycle.OutcomeSkipped
 }
 
 // replaceCanaries widens the first wave by one host for each canary that was passed over.
@@ -54,6 +54,7 @@ func (dec *decider) replaceCanaries(hosts []HostState) {
 	if canaries != dec.canaries {
 		dec.assignWavesAroundJobPhases(canaries)
 	}
+
 	for i := dec.first; i < min(dec.first+canaries, dec.end); i++ {
 		if hosts[i].wasOvertaken { // the host must wait for the health gate that follows its replacement
 			dec.wave[i] = 1
@@ -79,6 +80,7 @@ func (dec *decider) markHostsAwaitingRepairs(s *State) {
 	if !hasDeferred || !hasRepair || s.hasAdmitHook {
 		return
 	}
+
 	for i := dec.first; i < dec.end; i++ {
 		dec.awaitsRepair[i] = s.Hosts[i].isWaiting() && !s.Hosts[i].isUnfinished
 	}
@@ -92,6 +94,7 @@ func (dec *decider) listHostsToDefer(s *State, now time.Time) (deferrals []Defer
 	if closed == nil && len(deferredIn) == 0 && len(s.deferrals) == 0 {
 		return nil
 	}
+
 	for i := range s.Hosts {
 		h := &s.Hosts[i]
 		if !h.mayDefer() {
@@ -171,6 +174,7 @@ func (dec *decider) listTakenHosts(s *State, d *Decision) (taken []Deferral) {
 	if dec.counts.blockedWaiting == 0 || !hasTurnCome {
 		return nil
 	}
+
 	for i := range s.Hosts {
 		h := &s.Hosts[i]
 		if len(d.Start) > 0 && h.Host == d.Start[len(d.Start)-1] {
@@ -212,7 +216,7 @@ func (h *hostRun) checkUnclaimed(ctx context.Context) error {
 		return nil
 	}
 	err := h.coord.rollout.CheckUnclaimed(ctx, h.name)
-	if !h.isLockedError(err) {
+	if !isLockedError(err) {
 		return err
 	}
 	return &lifecycle.StateError{Run: h.id, IsHostRun: true, State: lifecycle.StateRefused, Err: claimedError{err}}
@@ -242,28 +246,33 @@ func (h *hostRun) callBlameHook(ctx context.Context, res hostResult) hostResult 
 }
 
 // applyBlame completes the result record of a failed attempt and reports whether to write it.
-func (c *coordinator) applyBlame(ctx context.Context, h *HostState, blame rollout.Blame, rec *journal.Record) bool {
+func (c *coordinator) applyBlame(
+	ctx context.Context, h *HostState, blame rollout.Blame, rec *journal.Record,
+) (mayRecord bool) {
 	switch {
 	case blame == rollout.BlameCluster:
 		return c.haltBeforeResult(ctx, h.Host+" failed, and the cause concerns all nodes")
 	case blame == rollout.BlameAttempt, h.isUnfinished:
 		return c.haltIfFatal(ctx, h)
 	}
-	rec.Outcome, rec.Kind = lifecycle.OutcomeDeferred, lifecycle.Deferred
+
+	rec.Outcome = lifecycle.OutcomeDeferred
+	rec.Kind = lifecycle.Deferred
 	if blame == rollout.BlameUnknown {
 		c.unexplained.addName(h.Host)
 	}
+
 	hasMoreHosts := slices.ContainsFunc(c.state.Hosts[:c.rules.end], func(h HostState) bool { return h.isWaiting() })
-	if c.unexplained.n < MaxUnexplainedDeferrals || !hasMoreHosts {
+	if c.unexplained.count < MaxUnexplainedDeferrals || !hasMoreHosts {
 		return true
 	}
 	return c.haltBeforeResult(ctx, fmt.Sprintf("%d nodes in a row were deferred, perhaps for one cause: %s",
-		c.unexplained.n, c.unexplained.String()))
+		c.unexplained.count, c.unexplained.String()))
 }
 
 // haltBeforeResult halts the rollout and reports whether the host's result may be recorded. The
 // halt is recorded first, so that a crash cannot lose it.
-func (c *coordinator) haltBeforeResult(ctx context.Context, reason string) bool {
+func (c *coordinator) haltBeforeResult(ctx context.Context, reason string) (mayRecord bool) {
 	if c.state.Halted != "" || c.state.Canceled != "" {
 		return true
 	}
@@ -288,6 +297,7 @@ func (s *State) resetDeferredHosts() {
 			hasReset = true
 		}
 	}
+
 	first, last := &s.Hosts[0], &s.Hosts[len(s.Hosts)-1]
 	if !hasReset || last.Host != rollout.AfterJob || last.Started.IsZero() {
 		return

@@ -26,20 +26,21 @@ type disruptionReads struct {
 
 // refreshDisruptions reads the disruptions on which a decision depends, and reports whether to
 // decide again.
-func (c *coordinator) refreshDisruptions(ctx context.Context, next Decision) bool {
+func (c *coordinator) refreshDisruptions(ctx context.Context, next Decision) (decideAgain bool) {
 	needed := c.extentNeededBy(next)
 	if needed <= c.disruptions.read {
 		return false
 	}
 	c.disruptions.read = needed
-	reader := *c.rollout
+
+	read := c.rollout.Unavailable
 	if needed == readUnavailableHosts {
-		reader.Unavailable = func(ctx context.Context) ([]lifecycle.Disruption, error) {
+		read = func(ctx context.Context) ([]lifecycle.Disruption, error) {
 			return c.rollout.StillUnavailable(ctx, c.state.listUnavailableHosts())
 		}
 	}
 	if c.stopCause == nil && c.state.hasWaitingHost() {
-		reader.fetchDisruptions(ctx, c.rules.Policy, &c.state, c.index)
+		c.rollout.fetchDisruptions(ctx, read, c.rules.Policy, &c.state, c.index)
 		c.disruptions.hasListed = c.state.DisruptionError == ""
 	}
 	return true
@@ -52,6 +53,7 @@ func (c *coordinator) extentNeededBy(next Decision) readExtent {
 	if c.rollout.Unavailable == nil || !c.rules.dependsOnDisruptions(&c.state, next) {
 		return readNoHosts
 	}
+
 	waitsForTurn := len(next.Start) > 0 && next.Start[0] == c.turn.host && !c.turn.isTaken
 	waits := len(next.Start) == 0 || waitsForTurn
 	if waits && next.Halt == "" && c.disruptions.hasListed && c.rollout.StillUnavailable != nil {
@@ -73,9 +75,12 @@ func (s *State) listUnavailableHosts() (hosts []string) {
 	return hosts
 }
 
-// fetchDisruptions calls [Rollout.Unavailable], and stores its result or its error in s.
-func (r *Rollout) fetchDisruptions(ctx context.Context, p rollout.Policy, s *State, index map[string]int) {
-	if r.Unavailable == nil {
+// fetchDisruptions calls read, unless it is nil, and stores its result or its error in s.
+func (r *Rollout) fetchDisruptions(
+	ctx context.Context, read func(context.Context) ([]lifecycle.Disruption, error),
+	p rollout.Policy, s *State, index map[string]int,
+) {
+	if read == nil {
 		return
 	}
 
@@ -83,7 +88,7 @@ func (r *Rollout) fetchDisruptions(ctx context.Context, p rollout.Policy, s *Sta
 	defer cancel()
 	var out []lifecycle.Disruption
 	err := guard.CallContext(ctx, "Unavailable", func() (err error) {
-		out, err = r.Unavailable(ctx)
+		out, err = read(ctx)
 		return err
 	})
 	if err != nil {
@@ -103,7 +108,7 @@ func (r *Rollout) fetchDisruptions(ctx context.Context, p rollout.Policy, s *Sta
 	if p.MaxUnavailable != (rollout.IntOrPercent{}) {
 		return
 	}
-	// Otherwise a failed host would keep the only slot even after an operator has skipped it.
+	// Without MaxUnavailable, a failed host would keep the only slot even after it was skipped.
 	for i := range s.Hosts {
 		if h := &s.Hosts[i]; h.Outcome == lifecycle.OutcomeSkipped && h.Attempts > 0 {
 			h.Disruption = nil

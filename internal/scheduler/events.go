@@ -60,7 +60,8 @@ func (c *coordinator) emitEvent(e lifecycle.Event) {
 func (c *coordinator) notifyObservers(e lifecycle.Event) {
 	c.observerMu.Lock()
 	defer c.observerMu.Unlock()
-	e.Job, e.Request = c.rollout.ID, c.Request
+	e.Job = c.rollout.ID
+	e.Request = c.Request
 	e.Operation = cmp.Or(c.rollout.Job.Operation, c.rollout.Job.Kind, "rollout")
 	c.observers.Notify(e)
 }

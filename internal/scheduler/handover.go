@@ -13,6 +13,7 @@ func (r *Rollout) CheckHandover(s Status, now time.Time) error {
 	if r.CheckCanExecute == nil || s.State != lifecycle.StateOpen {
 		return nil
 	}
+
 	state := s.Hosts
 	state.Hosts = slices.Clone(state.Hosts)
 	r.markHosts(&state)
@@ -26,8 +27,10 @@ func (r *Rollout) CheckHandover(s Status, now time.Time) error {
 // markHosts adds the information that the journal does not store to s: the hosts to defer, and the
 // hosts that this process must not work on.
 func (r *Rollout) markHosts(s *State) {
-	s.hasAdmitHook, s.keepsGoing = r.Admit != nil, r.KeepGoing
-	s.needs, s.deferrals = r.Needs, r.Deferred
+	s.hasAdmitHook = r.Admit != nil
+	s.keepsGoing = r.KeepGoing
+	s.needs = r.Needs
+	s.deferrals = r.Deferred
 	if r.CheckCanExecute == nil {
 		return
 	}
@@ -39,7 +42,7 @@ func (r *Rollout) markHosts(s *State) {
 // checkNeedsOtherOwner returns a host's CheckCanExecute error if this process has nothing left to
 // do or to wait for. next is the last decision.
 func (dec *decider) checkNeedsOtherOwner(s *State, next Decision) (refusal error) {
-	if s.Canceled != "" || next.Done || len(next.Start)+len(next.Defer) > 0 {
+	if s.Canceled != "" || next.Done || next.startsOrDefers() {
 		return nil
 	}
 

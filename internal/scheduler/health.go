@@ -14,10 +14,11 @@ import (
 // pollHealthGate calls Health if a call is due, and reports whether to decide again immediately.
 // The gate's deadline counts from the first failure, so that slow checks of a large wave do not use
 // it up.
-func (c *coordinator) pollHealthGate(ctx context.Context, reasons []BlockReason) bool {
+func (c *coordinator) pollHealthGate(ctx context.Context, reasons []BlockReason) (decideAgain bool) {
 	if since := c.Now().Sub(c.healthAt); since >= 0 && since < c.pollInterval() {
 		return false
 	}
+
 	hasResponded, err := c.callSlowHook(ctx, "Health", reasons, c.rollout.Health)
 	if c.state.Unhealthy == "" {
 		c.state.GateSince = c.Now()
@@ -25,14 +26,17 @@ func (c *coordinator) pollHealthGate(ctx context.Context, reasons []BlockReason)
 	if !hasResponded {
 		return true
 	}
+
 	failure := ""
 	if err != nil {
 		failure = cmp.Or(err.Error(), "Health has failed")
 	} else {
 		c.passHealthGate(ctx)
 	}
+
 	changed := failure == "" || failure != c.state.Unhealthy
-	c.healthAt, c.state.Unhealthy = c.Now(), failure
+	c.healthAt = c.Now()
+	c.state.Unhealthy = failure
 	return changed
 }
 
@@ -73,7 +77,7 @@ func (s Status) ListDoneHosts() (done []DoneHost, err error) {
 
 	for i, h := range s.Hosts.Hosts {
 		if h.Outcome == lifecycle.OutcomeDone {
-			isSoaking := !h.hasSoaked && !h.lacksChange
+			isSoaking := !h.hasSoaked && !h.hasNotTestedChange
 			done = append(done, DoneHost{HostState: h, IsCanary: rules.isCanary(i), IsSoaking: isSoaking})
 		}
 	}
@@ -94,7 +98,8 @@ func (c *coordinator) callSlowHook(
 
 	ticker := time.NewTicker(c.pollInterval())
 	defer ticker.Stop()
-	for seen := c.handledRequests; seen == c.handledRequests && c.stopCause == nil && c.windDownCause() == nil; {
+	seenRequests := c.handledRequests
+	for c.handledRequests == seenRequests && c.stopCause == nil && c.windDownCause() == nil {
 		select {
 		case err := <-response:
 			return true, err

@@ -11,8 +11,8 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-// drainHostResults handles the results of other hosts that have ended in the meantime.
-func (c *coordinator) drainHostResults(ctx context.Context) {
+// handlePendingResults handles the results of other hosts that have ended in the meantime.
+func (c *coordinator) handlePendingResults(ctx context.Context) {
 	for c.stopCause == nil {
 		select {
 		case res := <-c.results:
@@ -45,16 +45,8 @@ func (c *coordinator) waitForRunningHosts(ctx context.Context) {
 // handleHostResult handles the end of a host's run. A run that stays open has no result.
 func (c *coordinator) handleHostResult(ctx context.Context, res hostResult) {
 	delete(c.running, res.host)
-	h := &c.state.Hosts[res.host]
 	if res.isOpen {
-		if errors.Is(ctx.Err(), context.DeadlineExceeded) { // a run reports any stop at a safe point as Canceled
-			c.stopRollout(errInterrupted(ctx))
-		}
-		if res.err != nil {
-			c.stopRollout(lifecycle.Wrap(res.err, h.Host))
-		}
-		c.open = append(c.open, res.host)
-		c.announceInterruption(res.host)
+		c.keepHostOpen(ctx, res)
 		return
 	}
 
@@ -66,32 +58,57 @@ func (c *coordinator) handleHostResult(ctx context.Context, res hostResult) {
 		return
 	}
 
-	rec := journal.Record{Type: journal.RecordResult, Step: h.Host, Outcome: lifecycle.OutcomeDone}
-	delete(c.failures, res.host)
-	if err := res.err; err != nil {
-		c.failures[res.host] = err
-		rec.Outcome, rec.Kind = lifecycle.OutcomeFailed, lifecycle.KindOf(err)
-		rec.Message = lifecycle.CauseText(lifecycle.Wrap(err, h.Host))
-		rec.Causes = journal.CausesOf(err)
-		rec.State = lifecycle.StateOf(err)
-		if rec.State == "" && h.rev == 0 { // the host has no run
-			rec.State = lifecycle.StateRefused
-		}
-		if !c.applyBlame(ctx, h, res.blame, &rec) {
+	h := &c.state.Hosts[res.host]
+	rec := h.newResultRecord(res.err)
+	if res.err != nil {
+		c.failures[res.host] = res.err
+		if mayRecord := c.applyBlame(ctx, h, res.blame, &rec); !mayRecord {
 			return
 		}
 	} else {
+		delete(c.failures, res.host)
 		c.unexplained = nameList{}
 	}
 
-	if c.applyConclusion(ctx, res.run, &rec) {
+	if mayRecord := c.applyConclusion(ctx, res.run, &rec); mayRecord {
 		c.recordHostResult(ctx, rec)
 	}
 }
 
-// haltIfFatal halts the rollout if [Rollout.IsFatal] says so, and reports whether the host's result
-// may be recorded.
-func (c *coordinator) haltIfFatal(ctx context.Context, h *HostState) bool {
+// keepHostOpen remembers to resume a host whose run has stopped. An error stops the rollout too.
+func (c *coordinator) keepHostOpen(ctx context.Context, res hostResult) {
+	if errors.Is(ctx.Err(), context.DeadlineExceeded) { // a run reports any stop at a safe point as Canceled
+		c.stopRollout(errInterrupted(ctx))
+	}
+	if res.err != nil {
+		c.stopRollout(lifecycle.Wrap(res.err, c.state.Hosts[res.host].Host))
+	}
+
+	c.open = append(c.open, res.host)
+	c.announceInterruption(res.host)
+}
+
+// newResultRecord returns the result of the host's attempt, which has failed if err is not nil.
+func (h *HostState) newResultRecord(err error) journal.Record {
+	if err == nil {
+		return journal.Record{Type: journal.RecordResult, Step: h.Host, Outcome: lifecycle.OutcomeDone}
+	}
+
+	state := lifecycle.StateOf(err)
+	hadRunBefore := h.rev != 0
+	if state == "" && !hadRunBefore { // the attempt failed before a run began
+		state = lifecycle.StateRefused
+	}
+	return journal.Record{
+		Type: journal.RecordResult, Step: h.Host, Outcome: lifecycle.OutcomeFailed, State: state,
+		Kind: lifecycle.KindOf(err), Message: lifecycle.CauseText(lifecycle.Wrap(err, h.Host)),
+		Causes: journal.CausesOf(err),
+	}
+}
+
+// haltIfFatal halts the rollout if [Rollout.IsFatal] says so. mayRecord is false if the journal has
+// failed: the host's result must then wait, or the next owner would miss the halt.
+func (c *coordinator) haltIfFatal(ctx context.Context, h *HostState) (mayRecord bool) {
 	if c.rollout.IsFatal == nil || c.state.Halted != "" || c.state.Canceled != "" {
 		return true
 	}
@@ -109,25 +126,12 @@ func (c *coordinator) haltIfFatal(ctx context.Context, h *HostState) bool {
 	return c.haltBeforeResult(ctx, h.Host+" failed")
 }
 
-// recordHostResult records the result of a host.
+// recordHostResult ends a host: it classifies the result, records it and notifies the observers.
 func (c *coordinator) recordHostResult(ctx context.Context, rec journal.Record) {
-	isOmitted := rec.State == lifecycle.StateRefused || rec.Outcome == lifecycle.OutcomeSkipped
-	if isOmitted && rec.Outcome != lifecycle.OutcomeDeferred && slices.Contains(c.rollout.Required, rec.Step) {
-		rec.Outcome, rec.State = lifecycle.OutcomeSkipped, lifecycle.StateRefused
-	}
-
 	i := c.index[rec.Step]
 	h := &c.state.Hosts[i]
-	mayHaveChanged := h.MayBeChanged || rec.State != lifecycle.StateRefused
-	if rec.Kind == lifecycle.Precondition && mayHaveChanged {
-		rec.Kind = lifecycle.Incomplete
-	}
-	if NeedsAttention(rec.State, rec.Err()) {
-		markPermanent(&rec)
-	}
-
-	if err := c.appendRecord(ctx, rec); err != nil {
-		c.stopRollout(err)
+	rec = c.classifyResult(h, rec)
+	if !c.appendRecordOrStop(ctx, rec) {
 		return
 	}
 
@@ -138,11 +142,35 @@ func (c *coordinator) recordHostResult(ctx context.Context, rec journal.Record) 
 	h.markEnded(rec, c.Now())
 }
 
+// classifyResult corrects the outcome and the error kind with what only the rollout knows.
+func (c *coordinator) classifyResult(h *HostState, rec journal.Record) journal.Record {
+	// A required host that was left out lets the others continue, and fails the rollout at its end.
+	// isRequiredButSkipped recognizes this pair of values.
+	isOmitted := rec.State == lifecycle.StateRefused || rec.Outcome == lifecycle.OutcomeSkipped
+	if isOmitted && rec.Outcome != lifecycle.OutcomeDeferred && slices.Contains(c.rollout.Required, rec.Step) {
+		rec.Outcome = lifecycle.OutcomeSkipped
+		rec.State = lifecycle.StateRefused
+	}
+
+	// Precondition promises that nothing was changed, not even by an earlier attempt.
+	mayHaveChanged := h.MayBeChanged || rec.State != lifecycle.StateRefused
+	if rec.Kind == lifecycle.Precondition && mayHaveChanged {
+		rec.Kind = lifecycle.Incomplete
+	}
+
+	// A temporary kind would invite a retry before an operator has checked the host.
+	if NeedsAttention(rec.State, rec.Err()) {
+		markPermanent(&rec)
+	}
+	return rec
+}
+
 // markPermanent changes a temporary error kind to Incomplete. [errors.Is] still finds the original
 // kind.
 func markPermanent(rec *journal.Record) {
 	if rec.Kind.Temporary() {
-		rec.Kind, rec.Causes = lifecycle.Incomplete, journal.CausesOf(lifecycle.Incomplete.Errorf("%w", rec.Err()))
+		rec.Causes = journal.CausesOf(lifecycle.Incomplete.Errorf("%w", rec.Err())) // reads the old kind
+		rec.Kind = lifecycle.Incomplete
 	}
 }
 
@@ -155,7 +183,7 @@ func (h *HostState) endsIdle(result journal.Record) bool {
 
 func (h *HostState) markEnded(rec journal.Record, now time.Time) {
 	h.Idle = h.endsIdle(rec)
-	h.lacksChange = h.Idle && string(rec.Data) == idleHostData
+	h.hasNotTestedChange = h.Idle && string(rec.Data) == idleHostData
 	if rec.Outcome != lifecycle.OutcomeSkipped && rec.State != lifecycle.StateRefused {
 		h.MayBeChanged = true
 		h.isUnfinished = rec.Outcome == lifecycle.OutcomeFailed

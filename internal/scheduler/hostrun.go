@@ -1,6 +1,7 @@
 package scheduler
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -58,7 +59,8 @@ func (c *coordinator) launchHostRun(ctx context.Context, i int, resume bool) {
 		journal: &hostJournal{Journal: c.Journal, rollout: c.lease},
 	}
 	if c.turn.host == h.name {
-		h.turn, c.turn = c.turn, turn{}
+		h.turn = c.turn
+		c.turn = turn{}
 	}
 	c.running[i] = h
 	c.announceHost(i)
@@ -67,7 +69,8 @@ func (c *coordinator) launchHostRun(ctx context.Context, i int, resume bool) {
 	guard.Go(ctx, "the journal", func() error { // the hooks have their own guard
 		err, isOpen := h.executeToEnd(ctx, resume)
 		c.unreserve(ctx, h.turn)
-		res = h.attachRun(ctx, h.callBlameHook(ctx, hostResult{host: i, err: err, isOpen: isOpen}))
+		blamed := h.callBlameHook(ctx, hostResult{host: i, err: err, isOpen: isOpen})
+		res = h.attachRun(ctx, blamed)
 		return res.err
 	}, func(err error) {
 		res.err = err
@@ -80,7 +83,7 @@ func (h *hostRun) executeToEnd(ctx context.Context, resume bool) (err error, isO
 	h.blockers = h.coord.newBlockers(ctx, h.name)
 	defer h.blockers.Close()
 
-	free := time.Now() // when the host was last free of other owners
+	lastUnlockedAt := time.Now() // when the host was last free of other owners
 	lastDetail := ""
 	for attempt := 1; ; attempt++ {
 		again := false
@@ -93,22 +96,23 @@ func (h *hostRun) executeToEnd(ctx context.Context, resume bool) (err error, isO
 			return err
 		})
 
-		if !h.isLockedError(err) {
-			free = time.Now()
+		if !isLockedError(err) {
+			lastUnlockedAt = time.Now()
 		}
-		isReleaseOverdue := h.isUnfinishedAndLockedElsewhere(err) && time.Since(free) >= hostReleaseTimeout
+		isReleaseOverdue := h.isUnfinishedAndLockedElsewhere(err) && time.Since(lastUnlockedAt) >= hostReleaseTimeout
+		hasEnded := lifecycle.StateOf(err) != "" && lifecycle.StateOf(err) != lifecycle.StateOpen
 		switch {
 		case err == nil:
 			return nil, false
-		case lifecycle.StateOf(err) != "" && lifecycle.StateOf(err) != lifecycle.StateOpen:
+		case hasEnded:
 			return err, false
 		case h.isStopping(ctx) || errors.As(err, new(stoppedError)):
 			return nil, true
-		case h.isLockedError(err) && h.isWindingDown(ctx):
+		case isLockedError(err) && h.isWindingDown(ctx):
 			return nil, true
-		case h.isLockedError(err) && !isReleaseOverdue:
+		case isLockedError(err) && !isReleaseOverdue:
 			attempt-- // waiting for another run's lock does not count as an attempt
-		case h.isLockedError(err) || errors.Is(err, engine.ErrWaitTimedOut):
+		case isLockedError(err) || errors.Is(err, engine.ErrWaitTimedOut):
 			return err, true
 		case !again && lifecycle.StateOf(err) != lifecycle.StateOpen:
 			return err, h.mayBeUnfinished(ctx)
@@ -116,21 +120,26 @@ func (h *hostRun) executeToEnd(ctx context.Context, resume bool) (err error, isO
 			return err, h.mayBeUnfinished(ctx)
 		}
 
-		detail := "resuming the run: " + err.Error()
-		if h.isLockedError(err) {
-			detail = "waiting for another run: " + err.Error()
-		}
-		if detail != lastDetail {
-			h.coord.notifyObservers(lifecycle.Event{
-				Time: h.coord.Now(), Type: lifecycle.EventWait, Run: h.id, Node: h.name, Detail: detail,
-			})
-		}
-		lastDetail = detail
-
+		lastDetail = h.announceRetry(err, lastDetail)
 		h.blockRun(err)
 		h.sleepBeforeRetry(ctx, attempt)
 		resume = true
 	}
+}
+
+// announceRetry tells the observers why the run is waiting, unless the text equals lastDetail.
+func (h *hostRun) announceRetry(cause error, lastDetail string) (detail string) {
+	detail = "resuming the run: " + cause.Error()
+	if isLockedError(cause) {
+		detail = "waiting for another run: " + cause.Error()
+	}
+
+	if detail != lastDetail {
+		h.coord.notifyObservers(lifecycle.Event{
+			Time: h.coord.Now(), Type: lifecycle.EventWait, Run: h.id, Node: h.name, Detail: detail,
+		})
+	}
+	return detail
 }
 
 // planAndRun plans and runs the host. again is true if err is a temporary error of the journal.
@@ -142,7 +151,7 @@ func (h *hostRun) planAndRun(ctx context.Context) (again bool, err error) {
 		return lifecycle.KindOf(err).Temporary(), lifecycle.Wrap(err, h.name)
 	}
 
-	planning, cancel := deadline.WithTimeout(ctx, orDefault(h.coord.rollout.PlanTimeout, lifecycle.DefaultStepTimeout))
+	planning, cancel := deadline.WithTimeout(ctx, cmp.Or(h.coord.rollout.PlanTimeout, lifecycle.DefaultStepTimeout))
 	defer cancel()
 	p, err := h.makePlan(h.blockers.Attach(planning))
 	if outage, ok := errors.AsType[*journal.OutageError](err); ok { // a journal outage must not refuse the host
@@ -179,7 +188,7 @@ func (h *hostRun) makePlan(ctx context.Context) (*lifecycle.Plan, error) {
 func (h *hostRun) resumeRetryOrStart(ctx context.Context) (again bool, err error) {
 	records, err := h.journal.Records(ctx, h.id)
 	status := journal.StatusOf(records)
-	take := engine.Resume
+	continueRun := engine.Resume
 	switch {
 	case errors.Is(err, lifecycle.NotFound):
 		return h.planAndRun(ctx)
@@ -191,7 +200,7 @@ func (h *hostRun) resumeRetryOrStart(ctx context.Context) (again bool, err error
 		if err := h.checkMayStart(ctx); err != nil {
 			return false, err
 		}
-		take = engine.Retry
+		continueRun = engine.Retry
 	case status.State != lifecycle.StateOpen:
 		return false, lifecycle.Wrap(&lifecycle.StateError{
 			Run: h.id, IsHostRun: true, State: status.State, Err: records[len(records)-1].Err(),
@@ -204,7 +213,7 @@ func (h *hostRun) resumeRetryOrStart(ctx context.Context) (again bool, err error
 	}
 
 	h.isBegun = true
-	err = take(ctx, h.id, h.coord.rollout.Planner, h.runOptions()...)
+	err = continueRun(ctx, h.id, h.coord.rollout.Planner, h.runOptions()...)
 	return lifecycle.KindOf(err).Temporary(), err
 }
 
@@ -224,7 +233,7 @@ func (h *hostRun) runOptions() []lifecycle.Option {
 
 // isLockedError reports whether another owner has locked the host, for the same rollout or for
 // another run.
-func (h *hostRun) isLockedError(err error) bool { return errors.As(err, new(*lifecycle.LockedError)) }
+func isLockedError(err error) bool { return errors.As(err, new(*lifecycle.LockedError)) }
 
 // checkLockedByOtherRun returns the lock conflict if another run has locked the host, or nil.
 func (h *hostRun) checkLockedByOtherRun(ctx context.Context) error {
@@ -234,7 +243,7 @@ func (h *hostRun) checkLockedByOtherRun(ctx context.Context) error {
 	// Probe with a different ID. Using the run's own ID would bind the run to the host's lock,
 	// which a read-only plan does not take.
 	lease, err := h.journal.Acquire(ctx, h.name, h.id+".probe", h.coord.Owner)
-	if h.isLockedError(err) {
+	if isLockedError(err) {
 		return err
 	}
 	if err == nil {

@@ -48,7 +48,8 @@ func (c *coordinator) startHost(ctx context.Context, i int) bool {
 
 	h.markStarted(intent, c.Now())
 	c.state.LastStarted = i + 1
-	c.launchHostRun(ctx, i, h.Attempts > 1)
+	isRetry := h.Attempts > 1
+	c.launchHostRun(ctx, i, isRetry)
 	return true
 }
 

@@ -25,37 +25,37 @@ type planArgs struct {
 
 // buildPlanArgs checks the rollout and sorts its hosts into the order of their start.
 func (r *Rollout) buildPlanArgs() (planArgs, error) {
-	a := planArgs{Policy: r.Policy, Hosts: slices.Clone(r.Hosts), Job: r.Job}
+	args := planArgs{Policy: r.Policy, Hosts: slices.Clone(r.Hosts), Job: r.Job}
 	if err := r.checkHosts(); err != nil {
-		return a, err
+		return args, err
 	}
 	if err := r.Policy.Check(); err != nil {
-		return a, err
+		return args, err
 	}
 	if r.Group == nil {
-		return a, nil
+		return args, nil
 	}
 
 	order := map[string]int{}
-	groups := make(map[string]string, len(a.Hosts))
-	for _, h := range a.Hosts {
-		g := h
-		if !rollout.IsJobPhase(h) {
-			g = r.Group(h)
+	groups := make(map[string]string, len(args.Hosts))
+	for _, host := range args.Hosts {
+		group := host
+		if !rollout.IsJobPhase(host) {
+			group = r.Group(host)
 		}
-		groups[h] = g
-		if order[g] == 0 {
-			order[g] = len(order) + 1
+		groups[host] = group
+		if order[group] == 0 {
+			order[group] = len(order) + 1
 		}
 	}
 
-	if a.Policy.Serial {
-		slices.SortStableFunc(a.Hosts, func(x, y string) int { return order[groups[x]] - order[groups[y]] })
+	if args.Policy.Serial {
+		slices.SortStableFunc(args.Hosts, func(x, y string) int { return order[groups[x]] - order[groups[y]] })
 	}
-	for _, h := range a.Hosts {
-		a.Groups = append(a.Groups, groups[h])
+	for _, host := range args.Hosts {
+		args.Groups = append(args.Groups, groups[host])
 	}
-	return a, nil
+	return args, nil
 }
 
 // checkHosts checks that there are hosts, and that each name yields a valid and unique run ID.

@@ -1,8 +1,6 @@
 package scheduler
 
 import (
-	"time"
-
 	"github.com/ncnkit/lifecycle/internal/timewindow"
 	"github.com/ncnkit/lifecycle/job/rollout"
 )
@@ -30,26 +28,23 @@ func assignWaves(p rollout.Policy, n int) []int {
 		}
 		wave++
 	}
+
 	if p.Canary > 0 {
 		fill(p.Canary)
 	}
-	size := p.Waves.Size.HostCount(n)
-	switch {
-	case p.Waves.Size != (rollout.IntOrPercent{}):
-	case p.Waves.Soak > 0 && p.Canary == 0:
-		size = max(1, p.MaxConcurrent)
-	default:
-		fill(n)
-	}
 	for next < n {
-		fill(size)
+		fill(waveSize(p, n))
 	}
 	return out
 }
 
-func orDefault(d, def time.Duration) time.Duration {
-	if d == 0 {
-		return def
+// waveSize returns the size of each wave after the canaries, in a rollout of n hosts.
+func waveSize(p rollout.Policy, n int) int {
+	switch {
+	case p.Waves.Size != (rollout.IntOrPercent{}):
+		return p.Waves.Size.HostCount(n)
+	case p.Waves.Soak > 0 && p.Canary == 0: // a single wave would never soak
+		return max(1, p.MaxConcurrent)
 	}
-	return d
+	return n
 }

@@ -18,21 +18,22 @@ import (
 //
 // An invalid policy or list of hosts is [lifecycle.Invalid].
 func (r *Rollout) Preview(out ...lifecycle.Disruption) (rollout.Schedule, error) {
-	p, err := r.newSimulation(time.Now(), out)
+	sim, err := r.newSimulation(time.Now(), out)
 	if err != nil {
 		return rollout.Schedule{}, lifecycle.Wrap(err, "")
 	}
+
 	for {
-		started, d := p.startHosts()
+		started, d := sim.startHosts()
 		for _, host := range started {
-			p.endHost(host)
+			sim.endHost(host)
 		}
 		switch {
-		case len(started) > 0:
+		case len(started) > 0: // decide again at the same time
 		case d.Done || d.WaitUntil.IsZero() || isBlockedIndefinitely(d):
-			return p.finishSchedule(d), nil
+			return sim.finishSchedule(d), nil
 		default:
-			p.now = d.WaitUntil
+			sim.now = d.WaitUntil
 		}
 	}
 }
@@ -55,20 +56,23 @@ type simulation struct {
 }
 
 func (r *Rollout) newSimulation(now time.Time, out []lifecycle.Disruption) (*simulation, error) {
-	a, err := r.buildPlanArgs()
+	args, err := r.buildPlanArgs()
 	if err != nil {
 		return nil, err
 	}
-	p := &simulation{state: a.initialState(), now: now, isOutAfterRun: r.IsOutAfterRun}
-	p.rules, err = newDecider(a.Policy, p.state.Hosts)
+
+	sim := &simulation{state: args.initialState(), now: now, isOutAfterRun: r.IsOutAfterRun}
+	sim.rules, err = newDecider(args.Policy, sim.state.Hosts)
 	if err != nil {
 		return nil, err
 	}
-	p.index = p.state.indexByHost()
-	p.state.needs, p.state.deferrals = r.Needs, r.Deferred
-	p.state.Healthy = len(p.state.Hosts)
-	p.state.setDisruptions(out, p.index)
-	return p, nil
+
+	sim.index = sim.state.indexByHost()
+	sim.state.needs = r.Needs
+	sim.state.deferrals = r.Deferred
+	sim.state.Healthy = len(sim.state.Hosts)
+	sim.state.setDisruptions(out, sim.index)
+	return sim, nil
 }
 
 // startHosts starts or defers every host whose turn has come. It returns the started hosts, and the
@@ -76,9 +80,10 @@ func (r *Rollout) newSimulation(now time.Time, out []lifecycle.Disruption) (*sim
 func (s *simulation) startHosts() (started []string, _ Decision) {
 	for {
 		d := s.rules.decideNext(&s.state, s.now)
-		if len(d.Start)+len(d.Defer) == 0 {
+		if !d.startsOrDefers() {
 			return started, d
 		}
+
 		for _, deferral := range d.Defer {
 			s.deferHost(deferral)
 		}
@@ -101,7 +106,8 @@ func (s *simulation) deferHost(d Deferral) {
 func (s *simulation) startHost(host string) {
 	i := s.index[host]
 	h := &s.state.Hosts[i]
-	h.Started, s.state.LastStarted = s.now, i+1
+	h.Started = s.now
+	s.state.LastStarted = i + 1
 	s.schedule.Hosts = append(s.schedule.Hosts, rollout.Slot{Host: host, Group: h.Group, Wave: s.rules.wave[i] + 1})
 }
 

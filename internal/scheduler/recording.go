@@ -24,14 +24,14 @@ func (c *coordinator) createOrResume(ctx context.Context) error {
 
 // createRollout records a new rollout.
 func (c *coordinator) createRollout(ctx context.Context) error {
-	a, err := c.rollout.buildPlanArgs()
+	args, err := c.rollout.buildPlanArgs()
 	if err != nil {
 		return err
 	}
-	if err := c.initState(a, a.initialState()); err != nil {
+	if err := c.initState(args, args.initialState()); err != nil {
 		return err
 	}
-	plan, err := a.toPlanRecord(c.rollout.ID)
+	plan, err := args.toPlanRecord(c.rollout.ID)
 	if err != nil {
 		return err
 	}
@@ -98,12 +98,12 @@ func (c *coordinator) replayRecords(records []journal.Record) error {
 		return lifecycle.Precondition.Errorf("rollout %s has ended %s: create a new one, with another ID",
 			c.rollout.ID, end.State)
 	}
-	a, err := decodePlanArgs(records)
+	args, err := decodePlanArgs(records)
 	if err != nil {
 		return err
 	}
 
-	s := a.initialState()
+	s := args.initialState()
 	s.replayRecords(records)
 	c.oldRequests = countRequestsBeforeRetry(records)
 	c.submitter = records[0].Actor
@@ -121,7 +121,7 @@ func (c *coordinator) replayRecords(records []journal.Record) error {
 			c.open = append(c.open, i)
 		}
 	}
-	return c.initState(a, s)
+	return c.initState(args, s)
 }
 
 func (c *coordinator) acquireLease(ctx context.Context, plan *journal.PlanRecord) (err error) {
@@ -129,8 +129,8 @@ func (c *coordinator) acquireLease(ctx context.Context, plan *journal.PlanRecord
 	return err
 }
 
-func (c *coordinator) initState(a planArgs, s State) (err error) {
-	c.rules, err = newDecider(a.Policy, s.Hosts)
+func (c *coordinator) initState(args planArgs, s State) (err error) {
+	c.rules, err = newDecider(args.Policy, s.Hosts)
 	if err != nil {
 		return err
 	}

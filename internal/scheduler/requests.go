@@ -47,17 +47,20 @@ func (r *requestReader) read(ctx context.Context, host string) (engine.JobReques
 	case <-ctx.Done():
 		return engine.JobRequests{}, lifecycle.Canceled.Errorf("interrupted: %w", ctx.Err())
 	}
+
 	if r.lastRead <= stale {
 		read := r.reads.Add(1)
 		all, err := engine.Signals(ctx, r.coord.Journal, r.coord.rollout.ID)
 		if err != nil && ctx.Err() != nil { // only this caller's context ended, so do not share the error
 			return engine.JobRequests{}, err
 		}
-		r.lastRead, r.lastErr = read, err
+		r.lastRead = read
+		r.lastErr = err
 		for ; r.applied < len(all); r.applied++ {
 			r.apply(all[r.applied])
 		}
 	}
+
 	requests := engine.JobRequests{Cancels: slices.Clip(r.cancels), Excluded: cmp.Or(r.held[host], r.skipped[host])}
 	if cause := cmp.Or(r.stopped, r.coord.checkWindDown()); cause != nil && len(r.cancels) == 0 {
 		requests.Stopped = stoppedError{cause}
@@ -79,7 +82,7 @@ func (r *requestReader) apply(req journal.Request) {
 		r.held[host] = lifecycle.Canceled.Errorf("held %s", formatActorAndReason(req))
 	case action == ActionUnhold:
 		delete(r.held, host)
-	case r.applied < r.coord.oldRequests:
+	case r.applied < r.coord.oldRequests: // skips and cancellations end with a retry
 	case action == ActionSkip:
 		r.skipped[host] = lifecycle.Canceled.Errorf("skipped %s", formatActorAndReason(req))
 	case isCancelRequest(req):
@@ -134,8 +137,12 @@ func (c *coordinator) checkWindDown() error {
 // nil. A rollout that is canceled or has no hosts left ends instead of winding down.
 func (c *coordinator) windDownCause() error {
 	cause := cmp.Or(c.state.CheckNotStopped(), c.checkWindDown())
-	if cause == nil || c.state.Canceled != "" ||
-		!slices.ContainsFunc(c.state.Hosts, func(h HostState) bool { return h.Outcome == "" }) {
+	if cause == nil || c.state.Canceled != "" {
+		return nil
+	}
+
+	hasHostsLeft := slices.ContainsFunc(c.state.Hosts, func(h HostState) bool { return h.Outcome == "" })
+	if !hasHostsLeft {
 		return nil
 	}
 	return cause
@@ -173,6 +180,7 @@ func IsRunCanceled(ctx context.Context, j journal.Journal, run, host string) (bo
 	if !hasJob {
 		return false, nil
 	}
+
 	requests, err := j.Signals(ctx, id)
 	if err != nil {
 		return false, err
@@ -180,6 +188,7 @@ func IsRunCanceled(ctx context.Context, j journal.Journal, run, host string) (bo
 	if !slices.ContainsFunc(requests, isCancelRequest) {
 		return false, nil
 	}
+
 	records, err := j.Records(ctx, id)
 	if err != nil {
 		return false, err
@@ -205,9 +214,12 @@ func (c *coordinator) pollControlRequests(ctx context.Context) {
 		c.stopRollout(err)
 		return
 	}
+
 	for ; c.handledRequests < len(requests); c.handledRequests++ {
-		if !endsWithRetry(requests[c.handledRequests]) || c.handledRequests >= c.oldRequests {
-			c.applyControlRequest(ctx, requests[c.handledRequests])
+		req := requests[c.handledRequests]
+		isObsolete := expiresAtRetry(req) && c.handledRequests < c.oldRequests
+		if !isObsolete {
+			c.applyControlRequest(ctx, req)
 		}
 	}
 }
@@ -216,9 +228,13 @@ func (c *coordinator) applyControlRequest(ctx context.Context, req journal.Reque
 	s := &c.state
 	action, host, _ := strings.Cut(req.Action, " ")
 	i, known := c.index[host]
+	if s.consumeRecordedSkip(req, c.index) {
+		return
+	}
+
+	isApplied := s.applyControlRequest(req, c.index)
 	switch {
-	case s.consumeRecordedSkip(req, c.index):
-	case !s.applyControlRequest(req, c.index):
+	case !isApplied:
 		// Report the request as ignored, unless it took effect before the host began or the host's
 		// run will obey it.
 		isTooLate := known && req.Time.After(s.Hosts[i].Started) && !s.Hosts[i].isRunning()

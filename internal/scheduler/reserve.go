@@ -46,7 +46,7 @@ func (c *coordinator) reserveNextHost(ctx context.Context, next *Decision) (isCu
 		next.addBlockReason(BlockReason{Rule: "reserved", Detail: c.turn.host + " is waiting for its turn: " + blocker})
 		c.rules.haltIfBlockedTooLong(&c.state, c.Now(), next)
 	case time.Since(began) > c.pollInterval() || c.disruptions.read == readUnavailableHosts:
-		c.drainHostResults(ctx)
+		c.handlePendingResults(ctx)
 		return false
 	}
 	return true

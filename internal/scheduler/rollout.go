@@ -75,7 +75,7 @@ func (r *Rollout) BlockReasons(ctx context.Context, s Status, now time.Time) []B
 	state.Hosts = slices.Clone(state.Hosts)
 	r.markHosts(&state)
 	if state.hasWaitingHost() {
-		r.fetchDisruptions(ctx, s.Policy, &state, state.indexByHost())
+		r.fetchDisruptions(ctx, r.Unavailable, s.Policy, &state, state.indexByHost())
 	}
 	return Decide(s.Policy, state, now).Reasons
 }

@@ -71,19 +71,23 @@ func loadStatus(ctx context.Context, j journal.Journal, id string) (Status, erro
 	if err != nil {
 		return Status{}, err
 	}
+
 	s, err := statusFromRecords(records, requests)
-	if err == nil && s.State != lifecycle.StateOpen {
-		err = checkNotDeleted(id, requests)
+	if err != nil {
+		return s, err
 	}
-	return s, err
+	if s.State == lifecycle.StateOpen { // a deleted job stays visible until it has ended
+		return s, nil
+	}
+	return s, checkNotDeleted(id, requests)
 }
 
 func statusFromRecords(records []journal.Record, requests []journal.Request) (Status, error) {
-	a, err := decodePlanArgs(records)
+	args, err := decodePlanArgs(records)
 	if err != nil {
 		return Status{}, err
 	}
-	first := a
+	first := args
 	if slices.ContainsFunc(records[1:], func(r journal.Record) bool { return r.Plan != nil }) {
 		if first, err = decodePlanArgs(records[:1]); err != nil {
 			return Status{}, err
@@ -91,14 +95,14 @@ func statusFromRecords(records []journal.Record, requests []journal.Request) (St
 	}
 
 	s := Status{
-		Status: journal.StatusOf(records), Job: a.Job, Request: records[0].Request, Policy: a.Policy,
-		Hosts: a.initialState(), rev: len(records), requests: len(requests), FirstJob: first.Job,
+		Status: journal.StatusOf(records), Job: args.Job, Request: records[0].Request, Policy: args.Policy,
+		Hosts: args.initialState(), rev: len(records), requests: len(requests), FirstJob: first.Job,
 	}
 	s.Hosts.replayRecords(records)
 
 	index := s.Hosts.indexByHost()
 	for i, req := range requests {
-		isObsolete := endsWithRetry(req) && i < countRequestsBeforeRetry(records)
+		isObsolete := expiresAtRetry(req) && i < countRequestsBeforeRetry(records)
 		if isObsolete || s.Hosts.consumeRecordedSkip(req, index) {
 			continue
 		}
@@ -113,23 +117,24 @@ func statusFromRecords(records []journal.Record, requests []journal.Request) (St
 }
 
 func decodePlanArgs(records []journal.Record) (planArgs, error) {
-	var a planArgs
+	var args planArgs
 	plan := records[0].Plan
 	for _, rec := range records { // Reopen may have changed the plan
 		plan = cmp.Or(rec.Plan, plan)
 	}
 	if plan == nil || !journal.IsJob(plan.Kind) {
-		return a, lifecycle.Invalid.Errorf("run %s is not a rollout: use another ID", records[0].Run)
+		return args, lifecycle.Invalid.Errorf("run %s is not a rollout: use another ID", records[0].Run)
 	}
-	if err := json.Unmarshal(plan.Args, &a); err != nil {
-		return a, lifecycle.Internal.Errorf("the policy of rollout %s is damaged: %w",
+
+	if err := json.Unmarshal(plan.Args, &args); err != nil {
+		return args, lifecycle.Internal.Errorf("the policy of rollout %s is damaged: %w",
 			records[0].Run, err)
 	}
-	if len(a.Groups) > 0 && len(a.Groups) != len(a.Hosts) {
-		return a, lifecycle.Internal.Errorf("the record of rollout %s is damaged: %d hosts, %d groups",
-			records[0].Run, len(a.Hosts), len(a.Groups))
+	if len(args.Groups) > 0 && len(args.Groups) != len(args.Hosts) {
+		return args, lifecycle.Internal.Errorf("the record of rollout %s is damaged: %d hosts, %d groups",
+			records[0].Run, len(args.Hosts), len(args.Groups))
 	}
-	return a, nil
+	return args, nil
 }
 
 func (s *State) indexByHost() map[string]int {
@@ -146,6 +151,7 @@ func (s *State) setDisruptions(out []lifecycle.Disruption, index map[string]int)
 		s.Hosts[i].Disruption = nil
 	}
 	s.OtherDisruptions = nil
+
 	others := map[string]bool{}
 	for k := range out {
 		o := &out[k]
@@ -182,13 +188,14 @@ func (s *State) replayRecords(records []journal.Record) {
 		case isPassedHealthGate(rec):
 			s.endSoaks()
 		case rec.Type == journal.RecordResult && rec.Step == "":
-			s.Halted, s.SuggestedLimit = rec.Message, rec.SuggestedLimit
+			s.Halted = rec.Message
+			s.SuggestedLimit = rec.SuggestedLimit
 		case rec.Type == journal.RecordResume, rec.Type == journal.RecordEnd:
 			s.WasOwned = rec.Type == journal.RecordResume
 			s.clearBlockers()
 		case rec.Type == journal.RecordWait && rec.Step == "":
 			s.Blocker = BlockReason{Detail: rec.Message, SuggestedLimit: rec.SuggestedLimit}
-		case !ok:
+		case !ok: // the record is about no host
 		case rec.Type == journal.RecordWait:
 			s.Hosts[i].Blocker = rec.Message
 		case rec.Type == journal.RecordIntent:
@@ -228,7 +235,8 @@ func NeedsAttention(state lifecycle.State, err error) bool {
 
 // resetFailedHosts resets the hosts that failed or were not run, so that they start again.
 func (s *State) resetFailedHosts() {
-	s.Halted, s.SuggestedLimit = "", 0
+	s.Halted = ""
+	s.SuggestedLimit = 0
 	for i := range s.Hosts {
 		if h := &s.Hosts[i]; h.Outcome == lifecycle.OutcomeFailed || h.isRequiredButSkipped() {
 			h.reset()
@@ -341,6 +349,7 @@ func (s *State) applyControlRequest(req journal.Request, index map[string]int) b
 	case action == ActionUnhold && known:
 		s.Hosts[i].Held = ""
 	case action == ActionSkip && known && s.Hosts[i].canSkip():
+		// the caller records the skip
 	case action == ActionSkip && known && s.Hosts[i].Outcome == lifecycle.OutcomeSkipped:
 		// the skip is recorded already
 	default:
@@ -358,8 +367,8 @@ func (s *State) CheckNotStopped() error {
 	return nil
 }
 
-// endsWithRetry reports whether a request no longer applies once the rollout is reopened.
-func endsWithRetry(req journal.Request) bool {
+// expiresAtRetry reports whether a request no longer applies once the rollout is reopened.
+func expiresAtRetry(req journal.Request) bool {
 	return isCancelRequest(req) || req.Action == ActionDefer
 }
 

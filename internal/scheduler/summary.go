@@ -17,7 +17,8 @@ import (
 func (c *coordinator) recordEnd(ctx context.Context, state lifecycle.State, cause error) {
 	rec := journal.Record{Type: journal.RecordEnd, State: state, Message: c.formatSummary()}
 	if cause != nil {
-		rec.Kind, rec.Message = lifecycle.KindOf(cause), cause.Error()
+		rec.Kind = lifecycle.KindOf(cause)
+		rec.Message = cause.Error()
 	}
 	c.appendRecordOrStop(ctx, rec)
 }
@@ -132,7 +133,7 @@ func (c *coordinator) formatSummary() string {
 
 	failures := c.state.listFailures()
 	switch {
-	case failures.n == 0:
+	case failures.count == 0:
 		return text
 	case len(c.state.Hosts) == 1:
 		return failures.String()
