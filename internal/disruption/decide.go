@@ -32,7 +32,7 @@ type Verdict struct {
 // table yet is treated as last in the queue. Decide is a pure function.
 func (t Table) Decide(r Reservation) Verdict {
 	counts := t.tallyWithout(r.Owner)
-	if v := counts.judge(r); v.Reason != "" || !counts.queues(r) {
+	if v := counts.judge(r); v.Reason != "" || !counts.mustQueue(r) {
 		return v
 	}
 
@@ -41,7 +41,7 @@ func (t Table) Decide(r Reservation) Verdict {
 		if earlier.Owner == r.Owner {
 			break
 		}
-		if earlier.Granted || !counts.queues(earlier) {
+		if earlier.Granted || !counts.mustQueue(earlier) {
 			continue
 		}
 		switch v := counts.judge(earlier); {
@@ -54,6 +54,7 @@ func (t Table) Decide(r Reservation) Verdict {
 			}
 			counts.grant(earlier)
 		case v.Holder == nil && v.Stuck == nil && len(counts.all()) >= earlier.Limits.total():
+			// The earlier reservation is waiting only for a slot, so it gets the next one.
 			return yieldTo(earlier)
 		}
 	}
@@ -106,10 +107,10 @@ func (t *tally) grant(r Reservation) {
 	}
 }
 
-// queues reports whether a reservation must wait behind earlier ones. If its node already counts
+// mustQueue reports whether a reservation must wait behind earlier ones. If its node already counts
 // against the limits it skips the queue, because the earlier reservations may be waiting for that
 // very node.
-func (t *tally) queues(r Reservation) bool {
+func (t *tally) mustQueue(r Reservation) bool {
 	return r.Need == Capacity && !t.hasCountedLock(r.Node) && t.table.Drain(r.Node) == nil
 }
 
@@ -154,7 +155,7 @@ func (t *tally) idleLocksAgainst(r Reservation) []Lock {
 func (t *tally) countsAgainst(lock Lock, r Reservation) bool {
 	isPeer := lock.Role == r.Role && lock.Role.HasQuorum()
 	isBetweenOps := lock.Rebuilds && lock.End == HandedOver
-	isAlreadyOut := r.Degraded || !t.queues(r)
+	isAlreadyOut := r.Degraded || !t.mustQueue(r)
 	switch {
 	case lock.End == Drained:
 		return !isAlreadyOut
@@ -175,7 +176,7 @@ func (t *tally) countsAgainst(lock Lock, r Reservation) bool {
 type brokenRule struct {
 	text    string
 	nodes   []Subject
-	setting string // see Verdict.Setting
+	setting string // the limit that would have to be raised, or ""
 }
 
 func (r *brokenRule) String() string { return r.text + ": " + describe(r.nodes) }
@@ -201,7 +202,7 @@ func (r Reservation) findBrokenRule(out []Subject) *brokenRule {
 	switch {
 	case len(ofRole) > 0 && needsPeersInService:
 		return &brokenRule{text: fmt.Sprintf("only one %s node may be out of service", r.Role), nodes: ofRole}
-	case r.Need != Capacity:
+	case r.Need != Capacity: // the limits do not apply
 	case len(out) >= limits.total():
 		text := fmt.Sprintf("the limit of unavailable nodes (%d) has been reached", limits.total())
 		return &brokenRule{text: text, nodes: out, setting: "MaxUnavailable"}

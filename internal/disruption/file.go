@@ -47,12 +47,12 @@ func (f File) load() (kube.Object, error) {
 		return kube.Object{}, classifyFileError(err)
 	}
 
-	_, badTable := Decode(text)
-	if errors.Is(badTable, ErrNewerFormat) {
-		return kube.Object{}, badTable
+	_, decodeErr := Decode(text)
+	if errors.Is(decodeErr, ErrNewerFormat) {
+		return kube.Object{}, decodeErr
 	}
 	var m fileManifest
-	isValid := badTable == nil && json.Unmarshal(text, &m) == nil && m.Metadata.UID != ""
+	isValid := decodeErr == nil && json.Unmarshal(text, &m) == nil && m.Metadata.UID != ""
 	if !isValid {
 		return kube.Object{}, lifecycle.Precondition.Errorf(
 			"%s is damaged, or is not a lock file; if the path is right, check all nodes and delete the file", f)
@@ -81,7 +81,9 @@ func (f File) UpdateObject(_ context.Context, _ kube.ObjectQuery, manifest json.
 		if old.Version != m.Metadata.Version {
 			return nil, lifecycle.Conflict.Errorf("%s has changed", f)
 		}
-		m.Metadata.UID, m.Metadata.Version = cmp.Or(old.UID, rand.Text()), rand.Text()
+
+		m.Metadata.UID = cmp.Or(old.UID, rand.Text())
+		m.Metadata.Version = rand.Text()
 		return json.Marshal(m)
 	})
 }

@@ -28,7 +28,7 @@ type Run struct {
 	Stamp        string
 	Need         Need
 	Inherited    *Lock  // the node's lock at planning time, or nil
-	LockTableUID string // at planning time
+	LockTableUID string // the table's UID at planning time
 	IsOver       bool   // evidence outside the lock table shows that the disruption has ended
 }
 
@@ -58,6 +58,7 @@ func NewHold(store Store, nodes kube.Nodes) *Hold {
 	}
 }
 
+// enter locks the Hold's fields.
 func (h *Hold) enter() (unlock func()) {
 	h.mutex <- struct{}{}
 	return func() { <-h.mutex }
@@ -67,7 +68,9 @@ func (h *Hold) enter() (unlock func()) {
 // or nil.
 func (h *Hold) Bind(subject Subject, run Run, written *Lock) {
 	defer h.enter()()
-	h.reservation.Subject, h.run, h.lock = subject, run, written
+	h.reservation.Subject = subject
+	h.run = run
+	h.lock = written
 }
 
 // Request is the input of [Hold.Try].
@@ -75,7 +78,7 @@ type Request struct {
 	Subject
 	Need     Need
 	Erases   bool
-	Degraded bool // see [Reservation]
+	Degraded bool // the cluster already reports the node as down
 	Limits   Limits
 	// Unavailable nodes reduce Limits.Total, unless the lock table already counts them.
 	Unavailable []string
@@ -86,6 +89,7 @@ type Request struct {
 func (h *Hold) Try(ctx context.Context, req Request) (v Verdict, err error) {
 	defer h.enter()()
 	h.reservation.Subject = req.Subject
+
 	covers := func(r Reservation) bool {
 		isSufficient := r.Need == Capacity || req.Need != Capacity
 		return r.Granted && isSufficient
@@ -96,13 +100,16 @@ func (h *Hold) Try(ctx context.Context, req Request) (v Verdict, err error) {
 
 	err = h.update(ctx, func(table *Table, r *Reservation) error {
 		if recorded := table.reservationOf(r.Owner); recorded != nil && covers(*recorded) {
-			v, *r = Verdict{}, *recorded
+			*r = *recorded
+			v = Verdict{}
 			return nil
 		}
+
 		r.Need = req.Need
 		r.Erases = req.Erases
 		r.Degraded = req.Degraded
 		r.Limits = req.Limits
+
 		if r.Need == Capacity {
 			if err := table.RemoveEndedDrains(ctx, h.nodes); err != nil {
 				return err
@@ -192,7 +199,7 @@ func (h *Hold) keep(ctx context.Context, lock *Lock) error {
 // attempt is the result of one attempt to confirm ownership in the lock table.
 type attempt struct {
 	began time.Time
-	lost  error
+	lost  error // the Conflict error, if the run has lost its node
 }
 
 // Check returns Keep's Conflict error if the run is known to have lost its node. It does no I/O
@@ -206,11 +213,12 @@ func (h *Hold) Check(ctx context.Context) error {
 	if last.lost == nil && isRecent(last.began) {
 		return nil
 	}
+
 	defer h.enter()()
-	if h.lastKeep.Load() == nil {
+	if h.lastKeep.Load() == nil { // Leave was called in the meantime
 		return nil
 	}
-	_ = h.keep(ctx, h.lock)
+	_ = h.keep(ctx, h.lock) // only a Conflict matters, and keep stores that in lastKeep
 	return h.lastKeep.Load().lost
 }
 
@@ -261,6 +269,7 @@ func (h *Hold) Leave(ctx context.Context, undo bool) {
 	if h.reservation.Node == "" {
 		return
 	}
+
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), callTimeout/2)
 	defer cancel()
 	leave := func(table *Table) error {
@@ -271,14 +280,19 @@ func (h *Hold) Leave(ctx context.Context, undo bool) {
 		}
 		return nil
 	}
+
 	for range 3 {
 		if _, err := Update(ctx, h.store, h.reservation.Node, leave); !errors.Is(err, lifecycle.Unavailable) {
 			break
 		}
 	}
 
-	h.reservation, h.run, h.lock = Reservation{Owner: h.reservation.Owner}, Run{}, nil
-	h.renewed, h.hasJoined, h.stopBeats = time.Time{}, false, nil
+	h.reservation = Reservation{Owner: h.reservation.Owner}
+	h.run = Run{}
+	h.lock = nil
+	h.renewed = time.Time{}
+	h.hasJoined = false
+	h.stopBeats = nil
 	h.lastKeep.Store(nil)
 }
 
@@ -320,12 +334,14 @@ func (h *Hold) update(ctx context.Context, change func(*Table, *Reservation) err
 		if h.hasJoined && h.run.LockTableUID != "" && table.UID != h.run.LockTableUID {
 			h.deletedAt = began
 		}
+
 		reservation = h.reservation
 		if err := change(table, &reservation); err != nil {
 			return err
 		}
 		if isBeatDue {
-			reservation.Beat, reservation.Renewed = h.reservation.Beat+1, began.UTC().Truncate(time.Second)
+			reservation.Beat = h.reservation.Beat + 1
+			reservation.Renewed = began.UTC().Truncate(time.Second)
 		}
 		table.setReservation(reservation)
 		return nil
@@ -344,6 +360,7 @@ func (h *Hold) update(ctx context.Context, change func(*Table, *Reservation) err
 	case isBeatDue:
 		h.renewed = began
 	}
+
 	h.reservation = reservation
 	h.hasJoined = true
 	h.run.LockTableUID = table.UID
@@ -371,12 +388,14 @@ func (h *Hold) startBeats(ctx context.Context) {
 	if h.stopBeats != nil {
 		return
 	}
+
 	ctx, cancel := context.WithCancel(runenv.OutsideRun(context.WithoutCancel(ctx)))
 	stopped := make(chan struct{})
 	h.stopBeats = func() {
 		cancel()
 		<-stopped
 	}
+
 	// Add jitter so that owners that started together do not conflict on every heartbeat.
 	interval := BeatInterval/3 + jitter(h.reservation.Node, BeatInterval/100)
 	go func() {

@@ -45,7 +45,8 @@ func (w *lapseWatch) removeLapsedReservations(table *Table, ownOwner string, now
 		seen[beat{r.Owner, r.Beat}] = since
 		return r.Owner != ownOwner && now.Sub(since) >= LapseAfter
 	})
-	w.seen, w.lastObserved = seen, now
+	w.seen = seen
+	w.lastObserved = now
 }
 
 // SeemsDead reports whether a heartbeat looks expired. It compares the clocks of two machines, so

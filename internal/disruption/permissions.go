@@ -24,6 +24,7 @@ func CheckPermissions(ctx context.Context, api kube.API) error {
 	if _, _, err := read(ctx, api); err != nil {
 		return err
 	}
+
 	absent := kube.Meta{Labels: invalidLabels()}
 	return errors.Join(
 		checkAuthorized("create the lock table", write(ctx, api, kube.Object{Meta: absent}, Table{})),
@@ -34,12 +35,10 @@ func CheckPermissions(ctx context.Context, api kube.API) error {
 func CheckMayUpdate(ctx context.Context, api kube.API) error {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
+
 	stale := kube.Meta{Labels: invalidLabels(), UID: "none", Version: "1"}
-	return checkAuthorized(
-		"update the lock table",
-		write(ctx, api, kube.Object{Meta: stale}, Table{}),
-		lifecycle.NotFound,
-	)
+	response := write(ctx, api, kube.Object{Meta: stale}, Table{})
+	return checkAuthorized("update the lock table", response, lifecycle.NotFound)
 }
 
 // CheckMayCreateNodes returns an error unless the client can create Node objects, which a rebuild
@@ -53,11 +52,11 @@ func CheckMayCreateNodes(ctx context.Context, api kube.API) error {
 
 // checkAuthorized returns nil if response is a rejection that happens only after authorization has
 // succeeded.
-func checkAuthorized(action string, response error, more ...lifecycle.Kind) error {
+func checkAuthorized(action string, response error, alsoAccepted ...lifecycle.Kind) error {
 	switch kind := lifecycle.KindOf(response); {
 	case response == nil:
 		return lifecycle.Internal.Errorf("the API accepted an invalid request to %s", action)
-	case kind == lifecycle.Invalid, kind == lifecycle.Conflict, slices.Contains(more, kind):
+	case kind == lifecycle.Invalid, kind == lifecycle.Conflict, slices.Contains(alsoAccepted, kind):
 		return nil
 	case kind == lifecycle.Unknown: // an invalid write cannot have had an effect
 		return lifecycle.Unavailable.Errorf("cannot %s: %s", action, response.Error())

@@ -85,9 +85,8 @@ func Update(ctx context.Context, api Store, writer string, change func(*Table) e
 		if err != nil {
 			return old, err
 		}
-		table := Table{Locks: slices.Clone(old.Locks), Reservations: slices.Clone(old.Reservations), UID: old.UID}
-		table.Drains = slices.Clone(old.Drains)
-		table.BrokenWorkloads = slices.Clone(old.BrokenWorkloads)
+
+		table := old.clone()
 		if err := change(&table); err != nil {
 			return table, err
 		}
@@ -105,6 +104,15 @@ func Update(ctx context.Context, api Store, writer string, change func(*Table) e
 			return old, lifecycle.Unavailable.Errorf("cannot write the lock table: %s", err.Error())
 		}
 	}
+}
+
+// clone copies the table's lists, but not the slices within their items.
+func (t Table) clone() Table {
+	t.Locks = slices.Clone(t.Locks)
+	t.Reservations = slices.Clone(t.Reservations)
+	t.Drains = slices.Clone(t.Drains)
+	t.BrokenWorkloads = slices.Clone(t.BrokenWorkloads)
+	return t
 }
 
 // writeQueue lets the runs of a job write one at a time. They would otherwise conflict with each
@@ -145,10 +153,11 @@ func jitter(key string, ceiling time.Duration) time.Duration {
 	return time.Duration(crc32.ChecksumIEEE([]byte(key))) % ceiling
 }
 
-func write(ctx context.Context, api Store, old kube.Object, table Table) error {
+// encodeManifest returns the ConfigMap that replaces old and stores table.
+func encodeManifest(old kube.Object, table Table) ([]byte, error) {
 	entries, err := encode(table, old.JSON)
 	if err != nil {
-		return err
+		return nil, err
 	}
 
 	type metadata struct {
@@ -158,18 +167,24 @@ func write(ctx context.Context, api Store, old kube.Object, table Table) error {
 		Labels      map[string]string `json:"labels,omitempty"`
 		Annotations map[string]string `json:"annotations,omitempty"`
 	}
-	manifest, err := json.Marshal(struct {
+	return json.Marshal(struct {
 		APIVersion string   `json:"apiVersion"`
 		Kind       string   `json:"kind"`
 		Metadata   metadata `json:"metadata"`
 		contents
 	}{"v1", "ConfigMap", metadata{Name, old.UID, old.Version, old.Labels, old.Annotations}, entries})
-	switch {
-	case err != nil:
+}
+
+// write replaces old with table, or creates the ConfigMap if old has no UID.
+func write(ctx context.Context, api Store, old kube.Object, table Table) error {
+	manifest, err := encodeManifest(old, table)
+	if err != nil {
 		return err
-	case old.UID == "":
+	}
+
+	if old.UID == "" {
 		err = api.CreateObject(ctx, Query(), manifest)
-	default:
+	} else {
 		err = api.UpdateObject(ctx, Query(), manifest)
 	}
 

@@ -1,5 +1,5 @@
 // Package disruption maintains a cluster's lock table: a single ConfigMap that all programs update
-// by compare-and-swap, so that the limits on unavailable nodes hold across programs (I22). A site
+// by compare-and-swap, so that the limits on unavailable nodes hold across programs. A site
 // without Kubernetes keeps the table in a [File].
 //
 // A [Lock] marks a node that a run has taken out of service, and never expires. A [Reservation]
@@ -52,7 +52,7 @@ type BrokenWorkload struct {
 type Subject struct {
 	Node  string         `json:"node"`
 	Role  lifecycle.Role `json:"role"`
-	Zone  string         `json:"zone,omitempty"` // or cabinet
+	Zone  string         `json:"zone,omitempty"` // the node's zone or cabinet
 	Job   string         `json:"job"`
 	Op    string         `json:"op"`
 	Actor string         `json:"actor,omitempty"`
@@ -74,7 +74,7 @@ type End string
 
 // The values of End.
 const (
-	Failed     End = "failed"      // or canceled
+	Failed     End = "failed"      // the run failed or was canceled
 	HandedOver End = "handed-over" // the run is done, and a later operation will restore the node
 	Skipped    End = "skipped"     // an operator has skipped the node in its failed job
 	Drained    End = "drained"     // only in a [Verdict]: the node has a [Drain] instead of a lock
@@ -184,10 +184,10 @@ type Reservation struct {
 	// reachable and may still be running containers.
 	Degraded bool `json:"degraded,omitempty"`
 
-	Owner   string    `json:"owner"`           // random
+	Owner   string    `json:"owner"`           // a random ID
 	Stamp   string    `json:"stamp,omitempty"` // the run's stamp, set from its first change on
-	Beat    int       `json:"beat"`
-	Renewed time.Time `json:"renewed"` // see SeemsDead
+	Beat    int       `json:"beat"`            // counts the heartbeats
+	Renewed time.Time `json:"renewed"`         // time of the last heartbeat, on the owner's clock
 }
 
 // Lock returns the lock of a node, or nil.
