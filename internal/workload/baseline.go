@@ -26,7 +26,7 @@ type Baseline struct {
 	// StaticPods lists the ready static pods, as NAMESPACE/NAME.
 	StaticPods []string `json:"staticPods,omitempty"`
 	// UnstablePods maps the DaemonSet pods and static pods that may have been in a crash loop, by
-	// lastingNameOf, to the time since their last restart. It is 0 for a pod that was not working.
+	// stableNameOf, to the time since their last restart. It is 0 for a pod that was not working.
 	UnstablePods map[string]lifecycle.Duration `json:"unstablePods,omitempty"`
 	// IsComplete is true if the node was in service when the baseline was read, so any pod that is
 	// not listed was already broken. Otherwise, the static pods and DaemonSets that the node has
@@ -58,6 +58,7 @@ func readStableBaseline(ctx context.Context, api kube.API, node string, s *Stabi
 			return Baseline{}, err
 		}
 	}
+
 	census := newPodCensus(api, node, s)
 	b, err := census.readBaseline(ctx)
 	if err != nil {
@@ -106,11 +107,13 @@ func (b *Baseline) Inherit(earlier Baseline) {
 	}
 	b.IsComplete = b.IsComplete || earlier.IsComplete
 	b.PodsCannotMove = b.PodsCannotMove || earlier.PodsCannotMove
+
 	for _, name := range earlier.StaticPods {
 		if !slices.Contains(b.StaticPods, name) {
 			b.StaticPods = append(b.StaticPods, name)
 		}
 	}
+
 	for _, old := range earlier.Workloads {
 		i := slices.IndexFunc(b.Workloads, func(w Workload) bool { return w.UID == old.UID })
 		switch {
@@ -131,10 +134,11 @@ func (b Baseline) CheckDaemonSets(ctx context.Context, api kube.API, node string
 	if err == nil && !b.IsComplete {
 		err = census.checkAllDaemonSets(ctx)
 	}
+
 	if lifecycle.KindOf(err) != lifecycle.Precondition {
 		return err
 	}
-	if now, _ := census.readNode(ctx); HasUnverifiedTaint(now) { // only to improve the message
+	if current, _ := census.readNode(ctx); HasUnverifiedTaint(current) { // only to improve the message
 		return lifecycle.Precondition.Errorf("%w; the taint %s keeps new pods away: continue the node's job, "+
 			"or unlock the node", err, UnverifiedTaint)
 	}
@@ -146,6 +150,7 @@ func (b Baseline) CheckStaticPods(ctx context.Context, api kube.API, node string
 	if b.IsComplete && len(b.StaticPods) == 0 {
 		return nil
 	}
+
 	census := newPodCensus(api, node, s)
 	pods, err := census.listLivePods(ctx, kube.PodQuery{Node: node})
 	if err != nil {
@@ -176,6 +181,7 @@ func (b Baseline) Pack() []byte {
 	if reflect.ValueOf(b).IsZero() {
 		return nil
 	}
+
 	var packed bytes.Buffer
 	w := gzip.NewWriter(&packed)
 	_ = json.NewEncoder(w).Encode(b) // plain data, written to memory
@@ -189,9 +195,11 @@ func Unpack(packed []byte) (b Baseline, err error) {
 	if len(packed) == 0 {
 		return b, nil
 	}
+
 	r, err := gzip.NewReader(bytes.NewReader(packed))
-	if err == nil {
-		err = json.NewDecoder(io.LimitReader(r, maxSize)).Decode(&b)
+	if err != nil {
+		return b, err
 	}
+	err = json.NewDecoder(io.LimitReader(r, maxSize)).Decode(&b)
 	return b, err
 }

@@ -31,20 +31,27 @@ func (c podCensus) checkAllDaemonSets(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	for _, pod := range pods {
-		if w, reason := ownerOf(pod), c.whyNotWorking(pod); w.IsDaemonSet() && reason != "" {
-			if err := c.checkWorksNowhere(ctx, w, pod.Name+" "+reason); err != nil {
+		owner := ownerOf(pod)
+		if reason := c.whyNotWorking(pod); owner.IsDaemonSet() && reason != "" {
+			if err := c.checkWorksNowhere(ctx, owner, pod.Name+" "+reason); err != nil {
 				return err
 			}
 		}
 	}
+	return c.checkNoDaemonSetIsMissing(ctx, pods)
+}
 
+// checkNoDaemonSetIsMissing checks the DaemonSets that select the node but own none of its pods.
+func (c podCensus) checkNoDaemonSetIsMissing(ctx context.Context, pods []kube.Pod) error {
 	call, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	sets, err := c.api.Objects(call, Workload{Kind: "DaemonSet"}.objectQuery())
 	if err != nil {
 		return err
 	}
+
 	for _, set := range sets {
 		w := Workload{Namespace: set.Namespace, Kind: "DaemonSet", Name: set.Name, UID: set.UID}
 		if !set.Deleting.IsZero() || slices.ContainsFunc(pods, w.owns) {
@@ -64,6 +71,7 @@ func (c podCensus) checkAllDaemonSets(ctx context.Context) error {
 	return nil
 }
 
+// checkWorksNowhere blames the node for the fault if the workload is healthy on another node.
 func (c podCensus) checkWorksNowhere(ctx context.Context, w Workload, fault string) error {
 	pods, err := c.listLivePods(ctx, kube.PodQuery{Namespace: w.Namespace})
 	if err != nil {
@@ -92,6 +100,7 @@ func (c podCensus) isSelectedBy(ctx context.Context, daemonSet kube.Object) (boo
 	if err := json.Unmarshal(daemonSet.JSON, &body); err != nil {
 		return false, lifecycle.Internal.Errorf("%w", err)
 	}
+
 	node, err := c.readNode(ctx)
 	if errors.Is(err, lifecycle.NotFound) { // without the Node, assume that the pod is required
 		return true, nil

@@ -76,7 +76,7 @@ func isRepeated(pod kube.Pod, restarts int) bool { return restarts > max(len(pod
 // wasCrashLooping reports whether a pod that now restarts at the given interval was already doing
 // so before the disruption. Crashes are irregular, so the interval is taken to be at least an hour.
 func (b Baseline) wasCrashLooping(pod kube.Pod, interval time.Duration) bool {
-	uptime, wasUnstable := b.UnstablePods[lastingNameOf(pod)]
+	uptime, wasUnstable := b.UnstablePods[stableNameOf(pod)]
 	return wasUnstable && time.Duration(uptime) < max(interval, time.Hour)
 }
 
@@ -93,9 +93,9 @@ func (c podCensus) findUnstablePods(pods []kube.Pod, node kube.Node) map[string]
 		switch {
 		case !isResident(pod):
 		case !c.isWorking(pod):
-			unstable[lastingNameOf(pod)] = 0
+			unstable[stableNameOf(pod)] = 0
 		case isRepeated(pod, pod.Restarts) && !hasStartedWithNode:
-			unstable[lastingNameOf(pod)] = lifecycle.Duration(time.Since(since).Truncate(time.Second))
+			unstable[stableNameOf(pod)] = lifecycle.Duration(time.Since(since).Truncate(time.Second))
 		}
 	}
 	if len(unstable) == 0 {
@@ -104,9 +104,9 @@ func (c podCensus) findUnstablePods(pods []kube.Pod, node kube.Node) map[string]
 	return unstable
 }
 
-// lastingNameOf returns a name for a DaemonSet pod or a static pod that is the same after a rebuild
+// stableNameOf returns a name for a DaemonSet pod or a static pod that is the same after a rebuild
 // of its node.
-func lastingNameOf(pod kube.Pod) string {
+func stableNameOf(pod kube.Pod) string {
 	if pod.IsMirror() {
 		return nameOf(pod)
 	}

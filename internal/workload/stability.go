@@ -115,15 +115,18 @@ func (s *Stability) becameReadyRecently(pod kube.Pod) bool {
 // replacement on another node has been running for the whole disruption, so it counts as stable
 // unless it has just restarted.
 func (c podCensus) whyNotWorking(pod kube.Pod) string {
-	isObserved := isResident(pod) && pod.Node == c.node
-	isStable := !c.hasJustRestarted(pod)
-	switch {
-	case !isReady(pod):
+	if !isReady(pod) {
 		return "is not ready"
-	case isObserved:
+	}
+
+	var isStable bool
+	switch {
+	case isResident(pod) && pod.Node == c.node:
 		isStable = c.stability.isStable(pod)
 	case c.isAfterDisruption && pod.Node == c.node: // a pinned pod has started only after the uncordon
 		isStable = !c.stability.becameReadyRecently(pod)
+	default:
+		isStable = !c.hasJustRestarted(pod)
 	}
 	if !isStable {
 		return fmt.Sprintf("must stay ready for %v without a restart", c.stability.MinReady)

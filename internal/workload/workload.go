@@ -111,7 +111,9 @@ func (w Workload) owns(pod kube.Pod) bool {
 // Errors: Precondition (names the workloads), and any error from the API; reads are not retried.
 func Check(ctx context.Context, api kube.API, node string, before []Workload, s *Stability) error {
 	census := newPodCensus(api, node, s)
-	census.workloads, census.isAfterDisruption = before, true
+	census.workloads = before
+	census.isAfterDisruption = true
+
 	var problems []string
 	for _, w := range before {
 		reason, err := census.explainMissingPods(ctx, w)
@@ -122,6 +124,7 @@ func Check(ctx context.Context, api kube.API, node string, before []Workload, s 
 			problems = append(problems, w.String()+" "+reason)
 		}
 	}
+
 	if len(problems) == 0 {
 		return nil
 	}
@@ -148,12 +151,14 @@ func (c podCensus) listPods(ctx context.Context, q kube.PodQuery) ([]kube.Pod, e
 	if pods, ok := c.lists[q]; ok {
 		return pods, nil
 	}
+
 	call, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	list, err := c.api.Pods(call, q)
 	if err != nil {
 		return nil, err
 	}
+
 	c.lists[q] = slices.DeleteFunc(slices.Clone(list.Pods), kube.Pod.IsFinished)
 	if q == (kube.PodQuery{Node: c.node}) {
 		c.stability.record(c.lists[q])
@@ -261,7 +266,8 @@ func (c podCensus) countWorkload(ctx context.Context, w Workload) (workloadCount
 }
 
 func (c workloadCount) forNode(node string) Workload {
-	w, here := c.workload, c.readyOn[node]
+	here := c.readyOn[node]
+	w := c.workload
 	w.On = nil
 	for range here {
 		w.On = append(w.On, node)
@@ -313,7 +319,7 @@ func (c podCensus) explainMissingPods(ctx context.Context, w Workload) (string, 
 		return "", nil
 	}
 	if len(w.Labels) > 0 && len(ready)+len(unready) < w.Pods {
-		w.Labels = nil
+		w.Labels = nil // the missing pods may have been relabeled, so search the whole namespace
 		return c.explainMissingPods(ctx, w)
 	}
 
@@ -333,7 +339,9 @@ func (c podCensus) explainMissingPods(ctx context.Context, w Workload) (string, 
 	if len(ready)+tied >= wanted {
 		return "", nil
 	}
-	if !slices.ContainsFunc(unready, func(p kube.Pod) bool { return p.Node != "" }) {
+
+	hasScheduledUnreadyPod := slices.ContainsFunc(unready, func(p kube.Pod) bool { return p.Node != "" })
+	if !hasScheduledUnreadyPod {
 		lost, err := c.countLostToDeadNodes(ctx, w, pods)
 		if err != nil {
 			return "", err
@@ -342,19 +350,25 @@ func (c podCensus) explainMissingPods(ctx context.Context, w Workload) (string, 
 			return "", nil
 		}
 	}
+	return c.describeShortfall(len(ready), wanted, unready), nil
+}
 
-	reason := fmt.Sprintf("has %d of %d pods ready", len(ready), wanted)
-	switch {
-	case len(unready) == 0:
-		return reason + ", and has created no replacement", nil
-	case unready[0].Node == "":
-		return reason + ", and " + unready[0].Name + " is not scheduled", nil
+// describeShortfall says how many pods are ready, and what is wrong with the first unready one.
+func (c podCensus) describeShortfall(ready, wanted int, unready []kube.Pod) string {
+	reason := fmt.Sprintf("has %d of %d pods ready", ready, wanted)
+	if len(unready) == 0 {
+		return reason + ", and has created no replacement"
 	}
-	fault := unready[0].Name + " on " + unready[0].Node + " " + c.whyNotWorking(unready[0])
-	if isReady(unready[0]) {
-		return "is not stable yet: " + fault, nil
+
+	pod := unready[0]
+	if pod.Node == "" {
+		return reason + ", and " + pod.Name + " is not scheduled"
 	}
-	return reason + ", and " + fault, nil
+	fault := pod.Name + " on " + pod.Node + " " + c.whyNotWorking(pod)
+	if isReady(pod) {
+		return "is not stable yet: " + fault
+	}
+	return reason + ", and " + fault
 }
 
 // readDesiredPods returns the number of pods that the workload should have now. existing is the
@@ -458,6 +472,7 @@ func (c podCensus) countLostToDeadNodes(ctx context.Context, w Workload, pods []
 		if name == c.node || slices.ContainsFunc(pods, func(p kube.Pod) bool { return p.Node == name }) {
 			continue
 		}
+
 		call, cancel := context.WithTimeout(ctx, callTimeout)
 		n, err := c.api.Node(call, name)
 		cancel()
