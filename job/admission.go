@@ -28,22 +28,22 @@ func claimsOfNewJob(r *scheduler.Rollout) claimSet {
 	if r.ReadOnly {
 		return claimSet{id: r.ID}
 	}
-	d := claimSet{id: r.ID, claims: r.Job.Claims, start: r.Policy.NotBefore}
+
+	set := claimSet{id: r.ID, claims: r.Job.Claims, start: r.Policy.NotBefore}
 	if !r.Job.IgnoresOpenRuns {
-		d.hosts = slices.DeleteFunc(
-			withoutJobPhases(r.Hosts),
-			func(host string) bool { return r.Deferred[host] != nil },
-		)
+		isDeferred := func(host string) bool { return r.Deferred[host] != nil }
+		set.hosts = slices.DeleteFunc(withoutJobPhases(r.Hosts), isDeferred)
 	}
-	return d
+	return set
 }
 
 // remainingClaims returns the claims that a recorded job still holds.
 func remainingClaims(s scheduler.Status) claimSet {
-	d := claimSet{id: s.Run, start: s.Policy.NotBefore}
+	set := claimSet{id: s.Run, start: s.Policy.NotBefore}
 	if s.ReadOnly || s.Job.DefersClaimedHosts {
-		return d
+		return set
 	}
+
 	released := map[string]bool{}
 	for _, h := range s.Hosts.Hosts {
 		isHeldOrCanceled := h.Held != "" || s.Hosts.Canceled != ""
@@ -51,12 +51,13 @@ func remainingClaims(s scheduler.Status) claimSet {
 		isReleased := h.Outcome != "" || isSetAside
 		released[h.Host] = isReleased
 		if !isReleased && !s.Job.IgnoresOpenRuns {
-			d.hosts = append(d.hosts, h.Host)
+			set.hosts = append(set.hosts, h.Host)
 		}
 	}
-	d.hosts = withoutJobPhases(d.hosts)
-	d.claims = slices.DeleteFunc(slices.Clone(s.Job.Claims), func(name string) bool { return released[name] })
-	return d
+
+	set.hosts = withoutJobPhases(set.hosts)
+	set.claims = slices.DeleteFunc(slices.Clone(s.Job.Claims), func(name string) bool { return released[name] })
+	return set
 }
 
 func withoutJobPhases(hosts []string) []string {
@@ -113,42 +114,55 @@ func (w openWork) findEqualJob(req submitRequest) *scheduler.Status {
 }
 
 // checkConflicts implements the admission rule; see [Service.Submit].
-func (w openWork) checkConflicts(ctx context.Context, d claimSet, now time.Time) error {
-	if w.readErr != nil && len(d.claims) > 0 {
+func (w openWork) checkConflicts(ctx context.Context, set claimSet, now time.Time) error {
+	if w.readErr != nil && len(set.claims) > 0 {
 		return w.readErr
 	}
-	startOf := func(d claimSet) time.Time { return slices.MaxFunc([]time.Time{d.start, now}, time.Time.Compare) }
-	claims := toSet(d.claims)
+	if err := w.checkJobConflicts(ctx, set, now); err != nil {
+		return err
+	}
+	if set.start.After(now) { // the open runs may have ended by then
+		return nil
+	}
+	return w.checkRunConflicts(ctx, set)
+}
+
+// checkJobConflicts returns an error if an open job with the same start has one of the claims.
+func (w openWork) checkJobConflicts(ctx context.Context, set claimSet, now time.Time) error {
+	startOf := func(c claimSet) time.Time { return slices.MaxFunc([]time.Time{c.start, now}, time.Time.Compare) }
+	claims := toSet(set.claims)
 	for _, s := range w.jobs {
 		other := remainingClaims(s)
 		i := slices.IndexFunc(other.claims, func(name string) bool { return claims[name] })
-		if i < 0 || other.id == d.id || isRunOfJob(other.id, d.id, other.claims[i]) {
+		if i < 0 || other.id == set.id || isRunOfJob(other.id, set.id, other.claims[i]) {
 			continue
 		}
-		if !startOf(other).Equal(startOf(d)) {
+		if !startOf(other).Equal(startOf(set)) {
 			continue
 		}
 
 		return w.newJobConflict(ctx, other.claims[i], s)
 	}
+	return nil
+}
 
-	if d.start.After(now) {
-		return nil
-	}
-
-	hosts := toSet(d.hosts)
+// checkRunConflicts returns an error if another job's open run has locked one of the hosts.
+func (w openWork) checkRunConflicts(ctx context.Context, set claimSet) error {
+	hosts, claims := toSet(set.hosts), toSet(set.claims)
 	for _, run := range w.runs {
-		isOwn := run.Run == d.id || isRunOfJob(d.id, run.Run, run.Target)
+		isOwn := run.Run == set.id || isRunOfJob(set.id, run.Run, run.Target)
 		isWanted := hosts[run.Target] || claims[run.Target]
 		if isOwn || run.ReadOnly || !isWanted {
 			continue
 		}
+
 		holdsByThisRun := func(s scheduler.Status) bool { // such a job has no claim that would name it
 			return s.Job.DefersClaimedHosts && isRunOfJob(s.Run, run.Run, run.Target)
 		}
 		if i := slices.IndexFunc(w.jobs, holdsByThisRun); i >= 0 {
 			return w.newJobConflict(ctx, run.Target, w.jobs[i])
 		}
+
 		locked := &lifecycle.LockedError{Resource: run.Target, Run: run.Run, Owner: run.Owner}
 		if w.hasNoOwner(ctx, run.Run) {
 			return lifecycle.Conflict.Errorf("%w, which was interrupted; continue that run, or cancel it", locked)
@@ -181,7 +195,8 @@ func (w openWork) checkNewJob(ctx context.Context, r *scheduler.Rollout, now tim
 		return nil, nil
 	}
 
-	hosts, claimed := withoutJobPhases(r.Hosts), map[string]error{}
+	hosts := withoutJobPhases(r.Hosts)
+	claimed := map[string]error{}
 	for _, host := range hosts {
 		if err := w.checkUnclaimed(ctx, r.ID, host, now); err != nil {
 			claimed[host] = err
@@ -239,14 +254,14 @@ func toSet(names []string) map[string]bool {
 }
 
 // checkClaimConflicts applies the admission rule to the journal as it is now.
-func checkClaimConflicts(ctx context.Context, c engine.Config, d claimSet) error {
+func checkClaimConflicts(ctx context.Context, c engine.Config, set claimSet) error {
 	return lifecycle.Wait(ctx, "the journal", time.Second, 10*time.Second,
 		func(ctx context.Context) (bool, string, error) {
 			work, err := readOpenJobsAndRuns(ctx, c.Journal)
 			if err != nil {
 				return false, "", err
 			}
-			err = work.checkConflicts(ctx, d, c.Now())
+			err = work.checkConflicts(ctx, set, c.Now())
 			return err == nil, "", err
 		})
 }
@@ -294,7 +309,8 @@ func (s *Service) lockAdmission(ctx context.Context) (unlock func(), err error) 
 
 	var lease journal.Lease
 	var refusal error
-	const what, interval = "another program to submit its job", 50 * time.Millisecond
+	const what = "another program to submit its job"
+	const interval = 50 * time.Millisecond
 	err = lifecycle.Wait(ctx, what, interval, admissionTimeout, func(ctx context.Context) (bool, string, error) {
 		lease, refusal = s.journal.Acquire(ctx, admissionLock, admissionLock, s.runConfig().Owner)
 		if locked, ok := errors.AsType[*lifecycle.LockedError](refusal); ok {
@@ -306,6 +322,7 @@ func (s *Service) lockAdmission(ctx context.Context) (unlock func(), err error) 
 		<-s.admitting
 		return nil, err
 	}
+
 	return func() {
 		// The error is ignored because it would make an admitted job look rejected. The lock is
 		// released anyway when the process exits.

@@ -82,10 +82,10 @@ func (s *Service) adviseBriefly(status Status) (all []Advice) {
 		}
 	}
 	all = append(all, adviseOptions(status)...)
+	all = append(all, s.adviseHowToContinue(status)...)
+
 	isInProgress := status.State == lifecycle.StateOpen && status.Paused == "" && status.Activity != ActivityInterrupted
-	return slices.DeleteFunc(append(all, s.adviseHowToContinue(status)...), func(a Advice) bool {
-		return isInProgress && a.Remedy == RemedyContinue
-	})
+	return slices.DeleteFunc(all, func(a Advice) bool { return isInProgress && a.Remedy == RemedyContinue })
 }
 
 // adviseFully returns the advice of [WithSteps].
@@ -98,8 +98,9 @@ func (s *Service) adviseFully(ctx context.Context, status Status) []Advice {
 func (s *Service) addAdviceOfKind(ctx context.Context, status Status, detail Detail) []Advice {
 	kind, err := s.findKind(status.Kind)
 	if err != nil {
-		return status.Advice
+		return status.Advice // this program does not support the kind
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, adviceTimeout)
 	defer cancel()
 	return kind.advise(ctx, status, detail)
@@ -141,6 +142,7 @@ func (s *Service) adviseHowToContinue(status Status) []Advice {
 	if status.State == lifecycle.StateDone {
 		return nil
 	}
+
 	recorded := scheduler.Status{Job: status.recordedJob()}
 	recorded.Run = status.ID
 	_, err := s.restoreRunnableRollout(recorded)

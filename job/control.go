@@ -76,6 +76,7 @@ func (s *Service) checkHostsUnclaimed(ctx context.Context, id string, hosts ...s
 	if err != nil {
 		return err
 	}
+
 	wanted := toSet(hosts)
 	claims := slices.DeleteFunc(job.Job.Claims, func(name string) bool { return !wanted[name] })
 	return checkClaimConflicts(ctx, s.runConfig(), claimSet{id: id, claims: claims, start: job.Policy.NotBefore})
@@ -103,7 +104,12 @@ func (s *Service) notifyKindOfSkip(ctx context.Context, id, host string) {
 	if err != nil {
 		return
 	}
-	if r, err := s.restoreRollout(j); err == nil && r.Skipped != nil {
+	r, err := s.restoreRollout(j)
+	if err != nil {
+		return
+	}
+
+	if r.Skipped != nil {
 		_ = guard.Call("Skipped", func() error {
 			r.Skipped(ctx, host)
 			return nil
@@ -184,10 +190,10 @@ func (s *Service) ContinueWith(ctx context.Context, id string, spec Spec) error 
 	return lifecycle.Wrap(s.unblock(ctx, status, func() error { return s.Update(ctx, id, spec) }), "")
 }
 
-// buildUpdatedRollout returns the rollout that would replace old, and changes nothing. v is nil
+// buildUpdatedRollout returns the rollout that would replace old, and changes nothing. pv is nil
 // except in a preview.
 func (s *Service) buildUpdatedRollout(
-	ctx context.Context, old scheduler.Status, spec Spec, v *previewer,
+	ctx context.Context, old scheduler.Status, spec Spec, pv *previewer,
 ) (*scheduler.Rollout, error) {
 	id := old.Run
 	req, err := newSubmitRequest(spec, []Option{WithID(id), WithLabels(old.Job.Labels)})
@@ -210,7 +216,7 @@ func (s *Service) buildUpdatedRollout(
 		return nil, err
 	}
 
-	req.previewer = v
+	req.previewer = pv
 	req.replaces = new(statusFromRollout(old))
 	return s.buildRolloutForRequest(ctx, req)
 }
@@ -228,6 +234,7 @@ func (s *Service) reopenJob(
 	if err != nil {
 		return err
 	}
+
 	reopened := old.Job
 	if r != nil {
 		reopened = r.Job
@@ -276,6 +283,7 @@ func (s *Service) unblockJob(ctx context.Context, id string) error {
 	if err := s.checkNotEnding(ctx, status); err != nil {
 		return err
 	}
+
 	return s.unblock(ctx, status, func() error {
 		if status.State == lifecycle.StateOpen {
 			return nil
@@ -293,6 +301,7 @@ func (s *Service) unblock(ctx context.Context, status Status, reopen func() erro
 			held = append(held, h.Name)
 		}
 	}
+
 	// Check for conflicts before anything is written.
 	if err := s.checkHostsUnclaimed(ctx, id, held...); err != nil {
 		return err
@@ -323,6 +332,7 @@ func (s *Service) checkNotEnding(ctx context.Context, status Status) error {
 	case status.Halted == "":
 		return nil
 	}
+
 	err := s.checkNoOwner(ctx, status.ID)
 	if errors.As(err, new(*lifecycle.LockedError)) {
 		return lifecycle.Conflict.Errorf("job %s has halted and is waiting for its running nodes; "+

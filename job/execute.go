@@ -35,6 +35,7 @@ func (s *Service) Join(ctx context.Context, id string) error {
 		}
 		err = s.Execute(ctx, id)
 	}
+
 	isTransient := ctx.Err() != nil || lifecycle.KindOf(err).Temporary()
 	if lifecycle.StateOf(err) == "" && isTransient {
 		// Another process may be running the job, so the error must not look like a refusal.
@@ -45,14 +46,14 @@ func (s *Service) Join(ctx context.Context, id string) error {
 
 func (s *Service) executeJobByID(ctx context.Context, id string) error {
 	j, err := scheduler.Load(ctx, s.journal, id)
-	switch {
-	case err != nil:
+	if err != nil {
 		return err
-	case j.State == lifecycle.StateOpen:
-		err = s.executeJob(ctx, j)
-	default:
+	}
+	if j.State != lifecycle.StateOpen {
 		return endedJobError(statusFromRollout(j))
 	}
+
+	err = s.executeJob(ctx, j)
 	if errors.Is(err, lifecycle.Precondition) && lifecycle.StateOf(err) == "" { // another owner may have ended it
 		if status, readErr := s.getStatus(ctx, id); readErr == nil && status.State != lifecycle.StateOpen {
 			return endedJobError(status)
@@ -71,13 +72,7 @@ func endedJobError(s Status) error {
 }
 
 func (s *Service) executeJob(ctx context.Context, j scheduler.Status) error {
-	r, err := s.restoreRunnableRollout(j)
-	if err != nil && j.Hosts.Canceled != "" {
-		r, err = s.restoreRollout(j)
-		if err != nil {
-			r, err = s.newCancelOnlyRollout(ctx, j, err)
-		}
-	}
+	r, err := s.restoreRolloutToExecute(ctx, j)
 	if err != nil {
 		return err
 	}
@@ -93,26 +88,50 @@ func (s *Service) executeJob(ctx context.Context, j scheduler.Status) error {
 		}
 	}
 
-	r.Confirm = func(ctx context.Context) error {
-		now, err := scheduler.Load(ctx, s.journal, j.Run)
-		if err != nil {
-			return err
-		}
-		return checkClaimConflicts(ctx, s.runConfig(), remainingClaims(now))
-	}
-	if r.Job.DefersClaimedHosts {
-		r.CheckUnclaimed = func(ctx context.Context, host string) error {
-			work, err := readOpenJobsAndRuns(ctx, s.journal, j.Run)
-			if err != nil {
-				return err
-			}
-			return work.checkUnclaimed(ctx, j.Run, host, s.runConfig().Now())
-		}
-	}
+	s.addAdmissionHooks(r, j.Run)
 	own := engine.NewConfig(s.options...) // a server acts on behalf of the submitter
 	opts := append(s.runOptions(), lifecycle.WithActor(cmp.Or(own.Actor, j.Actor)),
 		lifecycle.WithRequestID(cmp.Or(own.Request, j.Request)))
 	return r.Run(ctx, opts...)
+}
+
+// addAdmissionHooks makes the rollout apply the admission rule again before it starts hosts.
+func (s *Service) addAdmissionHooks(r *scheduler.Rollout, id string) {
+	r.Confirm = func(ctx context.Context) error {
+		current, err := scheduler.Load(ctx, s.journal, id)
+		if err != nil {
+			return err
+		}
+		return checkClaimConflicts(ctx, s.runConfig(), remainingClaims(current))
+	}
+
+	if r.Job.DefersClaimedHosts {
+		r.CheckUnclaimed = func(ctx context.Context, host string) error {
+			work, err := readOpenJobsAndRuns(ctx, s.journal, id)
+			if err != nil {
+				return err
+			}
+			return work.checkUnclaimed(ctx, id, host, s.runConfig().Now())
+		}
+	}
+}
+
+// restoreRolloutToExecute is like restoreRunnableRollout, but accepts a canceled job that this
+// program could not run, because such a job only has to end.
+func (s *Service) restoreRolloutToExecute(ctx context.Context, j scheduler.Status) (*scheduler.Rollout, error) {
+	r, err := s.restoreRunnableRollout(j)
+	if err == nil {
+		return r, nil
+	}
+	if j.Hosts.Canceled == "" {
+		return nil, err
+	}
+
+	r, err = s.restoreRollout(j)
+	if err != nil {
+		return s.newCancelOnlyRollout(ctx, j, err)
+	}
+	return r, nil
 }
 
 // restoreRollout rebuilds the rollout of a recorded job.
@@ -151,10 +170,13 @@ func (s *Service) newCancelOnlyRollout(
 			continue
 		}
 		run, err := journal.ReadStatus(ctx, s.journal, h.Run)
-		if err != nil && !errors.Is(err, lifecycle.NotFound) {
+		if errors.Is(err, lifecycle.NotFound) { // the host has not been planned
+			continue
+		}
+		if err != nil {
 			return nil, err
 		}
-		if err == nil && run.State == lifecycle.StateOpen {
+		if run.State == lifecycle.StateOpen {
 			unfinished = append(unfinished, h.Name)
 		}
 	}

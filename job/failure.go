@@ -13,11 +13,12 @@ func (h HostStatus) Err() error {
 	if h.ErrorKind == "" {
 		return h.findRefusedStep()
 	}
+
 	recorded := scheduler.HostState{
 		Host: h.Name, Run: h.Run, State: lifecycle.State(h.State), Kind: h.ErrorKind, Message: h.Message,
 		Causes: h.Causes,
 	}
-	if h.State == HostSkipped { // see [rollout.Rollout.Required]
+	if h.State == HostSkipped { // a skipped host has an error only if it was required, and was refused
 		recorded.State = lifecycle.StateRefused
 	}
 	return recorded.Err()
@@ -35,8 +36,12 @@ func (h HostStatus) restoreCause() error {
 func (h HostStatus) findRefusedStep() error {
 	for _, step := range h.Steps {
 		if step.Outcome == lifecycle.OutcomeRefused {
-			h.ErrorKind, h.Message = lifecycle.Precondition, step.ID+": "+step.Message
-			return lifecycle.Wrap(h.restoreCause(), h.Name)
+			refusal := journal.Record{
+				Kind:    lifecycle.Precondition,
+				Message: step.ID + ": " + step.Message,
+				Causes:  h.Causes,
+			}
+			return lifecycle.Wrap(refusal.Err(), h.Name)
 		}
 	}
 	return nil

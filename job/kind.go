@@ -136,73 +136,90 @@ type Kind struct {
 func Define[S Spec, F any](d Definition[S, F]) Kind {
 	var zero S
 	k := Kind{
-		name:          zero.JobKind(),
-		cleanUp:       d.CleanUp,
-		newID:         d.NewID,
-		options:       d.Options,
-		journal:       d.Journal,
-		needsJournal:  d.NeedsJournal,
-		erases:        d.callErases,
-		harmlessPlans: d.HarmlessPlans,
-		jobsToPause:   d.callJobsToPause,
+		name:            zero.JobKind(),
+		cleanUp:         d.CleanUp,
+		newID:           d.NewID,
+		options:         d.Options,
+		journal:         d.Journal,
+		needsJournal:    d.NeedsJournal,
+		erases:          d.callErases,
+		harmlessPlans:   d.HarmlessPlans,
+		jobsToPause:     d.callJobsToPause,
+		resolve:         d.callResolve,
+		build:           d.callRollout,
+		checkCanExecute: d.callCheckCanExecute,
+		advise:          d.callAdvise,
+		image:           d.callImage,
 	}
-
-	k.resolve = func(ctx context.Context, req submitRequest) (j scheduler.Job, err error) {
-		err = guard.Call("Resolve", func() error {
-			j, err = d.resolveSpec(ctx, req)
-			return err
-		})
-		return j, err
-	}
-
-	k.build = func(id string, j scheduler.Job) (r *scheduler.Rollout, err error) {
-		err = guard.Call("Rollout", func() error {
-			r, err = d.buildRollout(id, j)
-			return err
-		})
-		return r, err
-	}
-
-	k.checkCanExecute = func(j scheduler.Job) error {
-		spec, facts, err := decodeJob[S, F](j)
-		if err != nil {
-			return err
-		}
-		if d.CheckCanExecute == nil {
-			return nil
-		}
-		return guard.Call("CheckCanExecute", func() error { return d.CheckCanExecute(spec, facts) })
-	}
-
-	k.advise = func(ctx context.Context, s Status, detail Detail) []Advice {
-		advise := d.Advise
-		if detail == WithOverview {
-			advise = d.AdviseOverview
-		}
-		spec, facts, err := decodeJob[S, F](s.recordedJob())
-		if err == nil && advise != nil {
-			_ = guard.Call("Advise", func() error { // after a panic, the service's advice remains
-				s.Advice = advise(ctx, s, spec, facts)
-				return nil
-			})
-		}
-		return s.Advice
-	}
-
-	k.image = func(text json.RawMessage) (image string) {
-		if spec, err := decodeStrictJSON[S](text); err == nil && d.Image != nil {
-			_ = guard.Call("Image", func() error { // after a panic, the job is shown without its image
-				image = d.Image(spec)
-				return nil
-			})
-		}
-		return image
-	}
-
 	if d.IsTooLateToJoin != nil {
 		k.isTooLateToJoin = func(run journal.Status) bool { return isTrueOrPanics(d.IsTooLateToJoin, run) }
 	}
 	return k
+}
+
+// The call methods adapt the definition's functions to the stored JSON, and recover from panics.
+
+func (d Definition[S, F]) callResolve(ctx context.Context, req submitRequest) (j scheduler.Job, err error) {
+	err = guard.Call("Resolve", func() error {
+		j, err = d.resolveSpec(ctx, req)
+		return err
+	})
+	return j, err
+}
+
+func (d Definition[S, F]) callRollout(id string, j scheduler.Job) (r *scheduler.Rollout, err error) {
+	err = guard.Call("Rollout", func() error {
+		r, err = d.buildRollout(id, j)
+		return err
+	})
+	return r, err
+}
+
+func (d Definition[S, F]) callCheckCanExecute(j scheduler.Job) error {
+	spec, facts, err := decodeJob[S, F](j)
+	if err != nil {
+		return err
+	}
+	if d.CheckCanExecute == nil {
+		return nil
+	}
+	return guard.Call("CheckCanExecute", func() error { return d.CheckCanExecute(spec, facts) })
+}
+
+// callAdvise returns the service's own advice if the job cannot be decoded or the kind panics.
+func (d Definition[S, F]) callAdvise(ctx context.Context, s Status, detail Detail) []Advice {
+	spec, facts, err := decodeJob[S, F](s.recordedJob())
+	if err != nil {
+		return s.Advice
+	}
+
+	advise := d.Advise
+	if detail == WithOverview {
+		advise = d.AdviseOverview
+	}
+	if advise != nil {
+		_ = guard.Call("Advise", func() error {
+			s.Advice = advise(ctx, s, spec, facts)
+			return nil
+		})
+	}
+	return s.Advice
+}
+
+// callImage returns "" if the spec cannot be decoded or the kind panics.
+func (d Definition[S, F]) callImage(text json.RawMessage) (image string) {
+	spec, err := decodeStrictJSON[S](text)
+	if err != nil {
+		return ""
+	}
+
+	if d.Image != nil {
+		_ = guard.Call("Image", func() error {
+			image = d.Image(spec)
+			return nil
+		})
+	}
+	return image
 }
 
 func (d Definition[S, F]) callErases(text json.RawMessage) bool {
@@ -220,6 +237,7 @@ func (d Definition[S, F]) callJobsToPause(
 	if err != nil {
 		return nil, err
 	}
+
 	err = guard.Call("JobsToPause", func() (err error) {
 		reasons, err = d.JobsToPause(ctx, jobs, spec, facts)
 		return err
@@ -267,6 +285,7 @@ func (d Definition[S, F]) resolveSpec(ctx context.Context, req submitRequest) (j
 	if err != nil {
 		return j, err
 	}
+
 	j.Kind = spec.JobKind()
 	if d.Operation != nil {
 		j.Operation = d.Operation(spec)
@@ -286,9 +305,9 @@ func (d Definition[S, F]) buildRollout(id string, j scheduler.Job) (*scheduler.R
 
 	// Decode leniently, so that a job with unknown fields can still be canceled. checkCanExecute
 	// keeps such a job from running.
-	spec, badSpec := decodeJSON[S](json.NewDecoder(bytes.NewReader(j.Args)))
-	facts, badFacts := decodeJSON[F](json.NewDecoder(bytes.NewReader(j.Facts)))
-	if err := cmp.Or(badSpec, badFacts); err != nil {
+	spec, specErr := decodeJSON[S](json.NewDecoder(bytes.NewReader(j.Args)))
+	facts, factsErr := decodeJSON[F](json.NewDecoder(bytes.NewReader(j.Facts)))
+	if err := cmp.Or(specErr, factsErr); err != nil {
 		return nil, err
 	}
 

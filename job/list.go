@@ -45,12 +45,14 @@ func (s *Service) List(ctx context.Context, f Filter) ([]Status, error) {
 	case f.Host != "":
 		queries = []journal.Query{{Open: true}, {Target: f.Host, Limit: f.Limit}}
 	}
+
 	l := jobLister{Service: s, filter: f, seen: map[string]bool{}, jobs: []Status{}}
 	for _, q := range queries {
 		if err := l.addQueryResults(ctx, q); err != nil {
 			return nil, lifecycle.Wrap(err, "")
 		}
 	}
+
 	if err := s.fillLastOwners(ctx, l.jobs); err != nil {
 		return nil, lifecycle.Wrap(err, "")
 	}
@@ -62,17 +64,23 @@ func (s *Service) fillLastOwners(ctx context.Context, jobs []Status) error {
 	if !slices.ContainsFunc(jobs, func(j Status) bool { return j.State == lifecycle.StateOpen }) {
 		return nil
 	}
+
 	heads, err := s.journal.Find(ctx, journal.Query{Open: true})
+	if err != nil {
+		return err
+	}
+
 	owners := map[string]string{}
 	for _, h := range heads {
 		owners[h.Run] = h.Owner
 	}
+
 	for i := range jobs {
 		if jobs[i].State == lifecycle.StateOpen {
 			jobs[i].LastOwner = owners[jobs[i].ID]
 		}
 	}
-	return err
+	return nil
 }
 
 // jobLister is the state of one call of List.
@@ -103,6 +111,7 @@ func (l *jobLister) addQueryResults(ctx context.Context, q journal.Query) error 
 				l.readErr = errors.Join(l.readErr, err)
 			}
 		}
+
 		if q.Limit <= 0 || len(heads) < q.Limit {
 			return nil
 		}
@@ -117,10 +126,12 @@ func (l *jobLister) addJobOfRun(ctx context.Context, head journal.RunSummary) er
 			id = parent
 		}
 	}
+
 	if l.seen[id] {
 		return nil
 	}
 	l.seen[id] = true
+
 	status, err := l.getWithOwner(ctx, id)
 	if err != nil {
 		return err

@@ -62,7 +62,7 @@ func (s *Service) locate(ctx context.Context, name string) (id, host string, err
 // findJobOfHost returns the job that a host name selects, or "" if the host has had none.
 func (s *Service) findJobOfHost(ctx context.Context, host string) (string, error) {
 	open, err := s.List(ctx, Filter{Host: host, Open: true})
-	if open == nil {
+	if open == nil { // List has failed; if it returns jobs, the error only names unreadable ones
 		return "", err
 	}
 	if len(open) > 0 {
@@ -93,6 +93,7 @@ func (s *Service) selectOpenJob(ctx context.Context, open []Status, host string)
 			return j.ID
 		}
 	}
+
 	for _, j := range open {
 		recorded, err := s.loadJob(ctx, j.ID)
 		if err == nil && slices.Contains(remainingClaims(recorded).claims, host) {
@@ -148,10 +149,13 @@ func (s *Service) findNewestJobWithHost(ctx context.Context, host string) ([]Sta
 	const pageSize = 50
 	l := jobLister{Service: s, filter: Filter{Host: host, Limit: 1}, seen: map[string]bool{}}
 	err := l.addQueryResults(ctx, journal.Query{Kind: journal.JobKindPrefix, Limit: pageSize})
-	if err == nil && len(l.jobs) == 0 && l.readErr != nil { // report only unreadable jobs that involve this host
+	if err != nil {
+		return l.jobs, err
+	}
+	if len(l.jobs) == 0 && l.readErr != nil { // report only unreadable jobs that involve this host
 		return s.List(ctx, l.filter)
 	}
-	return l.jobs, err
+	return l.jobs, nil
 }
 
 // expandAbbreviation returns the ID of the only job that short abbreviates.
@@ -161,6 +165,7 @@ func (s *Service) expandAbbreviation(ctx context.Context, short string) (string,
 	if err != nil {
 		return "", err
 	}
+
 	var ids []string
 	for _, head := range heads {
 		if !randid.Abbreviates(short, head.Run) {

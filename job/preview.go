@@ -64,11 +64,11 @@ type ReportPlan func(host string, plan *lifecycle.Plan, refusal error) HostStatu
 type PreviewOption func(*previewer)
 
 // SkipSteps plans the hosts, but neither checks nor lists their steps.
-func SkipSteps() PreviewOption { return func(v *previewer) { v.skipsSteps = true } }
+func SkipSteps() PreviewOption { return func(pv *previewer) { pv.skipsSteps = true } }
 
 // AllowWaiting makes [Preview.Err] accept a job that has to wait for hosts that are out of service.
 // The schedule still lists the hosts that would not start. It is empty if it cannot be computed.
-func AllowWaiting() PreviewOption { return func(v *previewer) { v.allowsWaiting = true } }
+func AllowWaiting() PreviewOption { return func(pv *previewer) { pv.allowsWaiting = true } }
 
 // Preview plans each host of a spec once, and changes nothing. Check [Preview.Err], show the
 // preview to an operator, and submit its Spec. The job plans each host again when its turn comes.
@@ -77,15 +77,16 @@ func AllowWaiting() PreviewOption { return func(v *previewer) { v.allowsWaiting 
 // cluster. On error, only the preview's Details and Job.Pauses are set, and only if they are
 // complete.
 func (s *Service) Preview(ctx context.Context, spec Spec, opts ...PreviewOption) (Preview, error) {
-	v := &previewer{service: s}
+	pv := &previewer{service: s}
 	for _, o := range opts {
 		if o != nil {
-			o(v)
+			o(pv)
 		}
 	}
-	p, err := v.buildPreview(jobscope.NewPreview(ctx), spec)
+
+	p, err := pv.buildPreview(jobscope.NewPreview(ctx), spec)
 	if err = lifecycle.Wrap(cmp.Or(err, ctx.Err()), ""); err != nil {
-		return Preview{Details: v.prediction.Details, Job: Status{Pauses: v.pauses}, refusal: err}, err
+		return Preview{Details: pv.prediction.Details, Job: Status{Pauses: pv.pauses}, refusal: err}, err
 	}
 	return p, nil
 }
@@ -97,19 +98,20 @@ func (s *Service) Preview(ctx context.Context, spec Spec, opts ...PreviewOption)
 //
 // Errors: those with which Update would reject the spec, except for conflicts with other jobs.
 func (s *Service) PreviewUpdate(ctx context.Context, id string, spec Spec) (Preview, error) {
-	v := &previewer{service: s, skipsSteps: true}
+	pv := &previewer{service: s, skipsSteps: true}
 	var r *scheduler.Rollout
 	old, err := scheduler.Load(ctx, s.journal, id)
 	if err == nil {
-		r, err = s.buildUpdatedRollout(jobscope.NewPreview(ctx), old, spec, v)
+		r, err = s.buildUpdatedRollout(jobscope.NewPreview(ctx), old, spec, pv)
 	}
 	if err = lifecycle.Wrap(cmp.Or(err, ctx.Err()), ""); err != nil {
 		return Preview{refusal: err}, err
 	}
-	p := Preview{Spec: spec, Details: v.prediction.Details, Job: statusFromRollout(old)}
+
+	p := Preview{Spec: spec, Details: pv.prediction.Details, Job: statusFromRollout(old)}
 	p.Job.Spec = r.Job.Args
-	if v.prediction.Spec != nil {
-		p.Spec = v.prediction.Spec
+	if pv.prediction.Spec != nil {
+		p.Spec = pv.prediction.Spec
 	}
 	return p, nil
 }
@@ -133,10 +135,12 @@ func (pv *previewer) buildPreview(ctx context.Context, spec Spec) (Preview, erro
 	if len(pv.prediction.Deferred) > 0 {
 		r.Deferred = pv.prediction.Deferred
 	}
+
 	p := Preview{Spec: spec, Details: pv.prediction.Details, Job: pv.dryRunJob(ctx, r)}
 	if pv.prediction.Spec != nil {
 		p.Spec = pv.prediction.Spec
 	}
+
 	err = guard.Call("the preview", func() error {
 		err := pv.simulateSchedule(ctx, r, &p)
 		if pv.allowsWaiting { // the job waits until it can tell which hosts are out of service
@@ -158,7 +162,9 @@ func (p *Preview) markDeferredHosts(byKind map[string]error) {
 			reason = lifecycle.CauseText(lifecycle.Wrap(err, h.Name))
 		}
 		if reason != "" {
-			h.State, h.ErrorKind, h.Message = HostDeferred, lifecycle.Deferred, reason
+			h.State = HostDeferred
+			h.ErrorKind = lifecycle.Deferred
+			h.Message = reason
 			h.Steps = nil
 		}
 	}
@@ -200,6 +206,7 @@ func (pv *previewer) admitRollout(ctx context.Context, spec Spec) (*scheduler.Ro
 	if err != nil {
 		return nil, err
 	}
+
 	req.previewer = pv
 	r, err := s.buildRolloutForRequest(ctx, req)
 	if err != nil {
@@ -215,10 +222,10 @@ func (pv *previewer) admitRollout(ctx context.Context, spec Spec) (*scheduler.Ro
 	}
 
 	work, err := readOpenJobsAndRuns(ctx, s.journal)
-	req.spec = r.Job.Args
 	if err != nil {
 		return nil, err
 	}
+	req.spec = r.Job.Args // compare the normalized spec
 	if work.findEqualJob(req) != nil {
 		return r, nil
 	}
@@ -232,12 +239,13 @@ func (pv *previewer) admitRollout(ctx context.Context, spec Spec) (*scheduler.Ro
 
 // simulateSchedule sets the preview's schedule, with the same decisions that a real job would make.
 func (pv *previewer) simulateSchedule(ctx context.Context, r *scheduler.Rollout, p *Preview) (err error) {
-	var out []lifecycle.Disruption
-	switch {
-	case pv.prediction.Schedule != nil:
+	if pv.prediction.Schedule != nil {
 		p.Schedule = *pv.prediction.Schedule
 		return nil
-	case r.Unavailable != nil:
+	}
+
+	var out []lifecycle.Disruption
+	if r.Unavailable != nil {
 		if out, err = r.Unavailable(ctx); err != nil {
 			return err
 		}
@@ -258,6 +266,7 @@ func (pv *previewer) dryRunJob(ctx context.Context, r *scheduler.Rollout) Status
 		Kind: r.Job.Kind, Spec: r.Job.Args, Facts: r.Job.Facts, State: lifecycle.StateOpen, Policy: r.Policy,
 		Operation: cmp.Or(r.Job.Operation, r.Job.Kind), Hosts: make([]HostStatus, len(r.Hosts)), Pauses: pv.pauses,
 	}
+
 	var planners sync.WaitGroup
 	for first := range maxPlanners {
 		planners.Go(func() {
@@ -274,6 +283,7 @@ func (pv *previewer) dryRunJob(ctx context.Context, r *scheduler.Rollout) Status
 func (pv *previewer) dryRunHost(ctx context.Context, r *scheduler.Rollout, name string) HostStatus {
 	reported, _ := pv.reported.Load(name)
 	h, isPlanned := reported.(HostStatus)
+
 	var group string
 	var plan *lifecycle.Plan
 	err := guard.Call("the planning", func() (err error) {
@@ -285,6 +295,7 @@ func (pv *previewer) dryRunHost(ctx context.Context, r *scheduler.Rollout, name 
 		}
 		return err
 	})
+
 	if !isPlanned || err != nil {
 		h = pv.dryRunPlan(ctx, name, plan, err)
 	}
@@ -321,15 +332,14 @@ func (pv *previewer) dryRunPlan(ctx context.Context, name string, plan *lifecycl
 		h.ErrorKind = lifecycle.KindOf(refusal)
 		h.Message = lifecycle.CauseText(refusal)
 		h.Causes = journal.CausesOf(refusal)
-	} else if i := slices.IndexFunc(previews, func(f engine.StepPreview) bool { return f.Err != nil }); i >= 0 {
+	} else if i := slices.IndexFunc(previews, func(s engine.StepPreview) bool { return s.Err != nil }); i >= 0 {
 		h.Causes = journal.CausesOf(previews[i].Err)
 	}
 
 	h.Steps = slices.Grow(h.Steps, len(previews))
-	for _, f := range previews {
+	for _, step := range previews {
 		h.Steps = append(h.Steps, journal.StepStatus{
-			ID: f.Step, Summary: f.Summary, Effect: f.Effect,
-			Outcome: f.Verdict, Message: f.Detail,
+			ID: step.Step, Summary: step.Summary, Effect: step.Effect, Outcome: step.Verdict, Message: step.Detail,
 		})
 	}
 	return h

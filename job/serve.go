@@ -30,6 +30,7 @@ func (s *Service) Serve(ctx context.Context) error {
 		executing: map[string]bool{}, reported: map[string]string{},
 	}
 	defer srv.running.Wait()
+
 	ticker := time.NewTicker(s.pollInterval())
 	defer ticker.Stop()
 	for !isChannelClosed(c.Stop) && !isChannelClosed(c.WindDown) {
@@ -78,6 +79,7 @@ func (s *jobServer) startOpenJobs(ctx context.Context) error {
 		s.reportError("", err)
 		return nil
 	}
+
 	s.mu.Lock()
 	for _, head := range heads {
 		if !s.executing[head.Run] {
@@ -87,6 +89,7 @@ func (s *jobServer) startOpenJobs(ctx context.Context) error {
 	}
 	isIdle := len(s.executing) == 0
 	s.mu.Unlock()
+
 	if err != nil && isIdle { // a busy server could only return after its jobs, hours later
 		return err
 	}
@@ -102,6 +105,7 @@ func (s *jobServer) executeJobAndReportError(ctx context.Context, id string) {
 		}
 		s.reportError(id, err)
 	}
+
 	s.mu.Lock()
 	delete(s.executing, id)
 	s.mu.Unlock()
@@ -115,17 +119,18 @@ func (s *jobServer) reportError(id string, err error) {
 		delete(s.reported, id)
 		return
 	}
-	if s.reported[id] != err.Error() {
-		s.reported[id] = err.Error()
-		what := "this process cannot run the job: "
-		if id == "" {
-			what = "the journal failed: "
-		}
-		s.observers.Notify(lifecycle.Event{
-			Time: s.runConfig().Now(), Type: lifecycle.EventWait, Job: id,
-			Detail: what + err.Error(),
-		})
+	if s.reported[id] == err.Error() {
+		return
 	}
+	s.reported[id] = err.Error()
+
+	what := "this process cannot run the job: "
+	if id == "" {
+		what = "the journal failed: "
+	}
+	s.observers.Notify(lifecycle.Event{
+		Time: s.runConfig().Now(), Type: lifecycle.EventWait, Job: id, Detail: what + err.Error(),
+	})
 }
 
 // pruneInterval is long because pruning reads every ended run.
@@ -136,6 +141,7 @@ func (s *jobServer) pruneIfDue(ctx context.Context) (err error) {
 	if now.Sub(s.lastPrune).Abs() < pruneInterval {
 		return nil
 	}
+
 	s.lastPrune = now
 	if s.Retention > 0 {
 		_, err = journal.Prune(ctx, s.journal, now.Add(-s.Retention))

@@ -83,12 +83,12 @@ func (s *Service) SupportsKind(spec Spec) bool {
 }
 
 func (s *Service) findKind(name string) (Kind, error) {
-	if i := slices.IndexFunc(s.kinds, func(k Kind) bool { return k.name == name }); i >= 0 && name != "" {
-		return s.kinds[i], nil
-	}
 	if name == "" {
 		return Kind{}, lifecycle.NotFound.Errorf(
 			"this rollout has no job kind, so only the program that began it can run it; run that program again")
+	}
+	if i := slices.IndexFunc(s.kinds, func(k Kind) bool { return k.name == name }); i >= 0 {
+		return s.kinds[i], nil
 	}
 	return Kind{}, lifecycle.NotFound.Errorf("this program is not configured for jobs of the kind %q", name)
 }

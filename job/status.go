@@ -20,8 +20,8 @@ type Status struct {
 	ID        string            `json:"id,omitempty"` // empty in a dry run
 	Kind      string            `json:"kind"`
 	Operation string            `json:"operation"`      // such as "reboot"; see [Definition].Operation
-	Spec      json.RawMessage   `json:"spec,omitempty"` // see [SpecOf]
-	Facts     json.RawMessage   `json:"-"`              // see [Definition]
+	Spec      json.RawMessage   `json:"spec,omitempty"` // the request; decode it with [SpecOf]
+	Facts     json.RawMessage   `json:"-"`              // read from the cluster when the job was submitted
 	Labels    map[string]string `json:"labels,omitempty"`
 	State     lifecycle.State   `json:"state"`
 	Message   string            `json:"message,omitempty"` // why the job ended
@@ -318,6 +318,7 @@ func (s *Service) getWithOwner(ctx context.Context, id string) (Status, error) {
 	if status.State != lifecycle.StateOpen {
 		return status, nil
 	}
+
 	status.Owner, err = s.journal.Owner(ctx, id)
 	if err != nil {
 		return status, err
@@ -328,10 +329,14 @@ func (s *Service) getWithOwner(ctx context.Context, id string) (Status, error) {
 	}
 
 	// The owner may have ended the job between the two reads.
-	if status, err = s.getStatus(ctx, id); status.State == lifecycle.StateOpen {
+	status, err = s.getStatus(ctx, id)
+	if err != nil {
+		return status, err
+	}
+	if status.State == lifecycle.StateOpen {
 		status.Activity = ActivityInterrupted
 	}
-	return status, err
+	return status, nil
 }
 
 // awaitsHandover reports whether this program has deliberately left the job to another process.
@@ -345,20 +350,24 @@ func (s *Service) getWithSteps(ctx context.Context, id string) (Status, error) {
 	if err != nil {
 		return status, err
 	}
+
 	for i, h := range status.Hosts {
 		if h.Run == "" {
 			continue
 		}
 		run, err := journal.ReadStatus(ctx, s.journal, h.Run)
-		if err != nil && !errors.Is(err, lifecycle.NotFound) { // a host that was refused at planning has no run
+		hasNoRun := errors.Is(err, lifecycle.NotFound) // the host is being planned, or was refused then
+		if err != nil && !hasNoRun {
 			return status, lifecycle.Wrap(err, h.Name)
 		}
+
 		status.Hosts[i].setStepsAndFailedStep(run.Steps)
 		status.Hosts[i].Step = run.Step
-		if err != nil && h.State == HostRunning {
+		if hasNoRun && h.State == HostRunning {
 			status.Hosts[i].Message = "is being planned"
 		}
 	}
+
 	status, err = s.addLastOwnerAndWaitReason(ctx, status)
 	if err != nil {
 		return status, err
@@ -425,13 +434,16 @@ func (s *Service) addLastOwnerAndWaitReason(ctx context.Context, status Status) 
 	if status.State != lifecycle.StateOpen {
 		return status, nil
 	}
+
 	heads, err := s.journal.Find(ctx, journal.Query{Open: true})
 	if i := slices.IndexFunc(heads, func(h journal.RunSummary) bool { return h.Run == id }); i >= 0 {
 		status.LastOwner = heads[i].Owner
 	}
-	if err == nil {
-		err = s.fillWaitReasonAndHandover(ctx, &status)
+	if err != nil {
+		return status, err
 	}
+
+	err = s.fillWaitReasonAndHandover(ctx, &status)
 	return status, err
 }
 
@@ -462,13 +474,16 @@ func (s *Service) fillWaitReasonAndHandover(ctx context.Context, status *Status)
 		status.WaitReason = "canceled " + j.Hosts.Canceled + ": ends at the next safe point"
 		return nil
 	}
+
 	var reasons []string
 	r, err := s.restoreRunnableRollout(j)
 	if err != nil {
-		r, reasons = &scheduler.Rollout{ID: j.Run}, []string{"only another program can run the job: " + err.Error()}
+		r = &scheduler.Rollout{ID: j.Run}
+		reasons = []string{"only another program can run the job: " + err.Error()}
 	}
 	if err := r.CheckHandover(j, s.runConfig().Now()); err != nil {
-		status.WaitReason, status.NeedsHandover = err.Error(), true
+		status.WaitReason = err.Error()
+		status.NeedsHandover = true
 		return nil
 	}
 
@@ -478,7 +493,8 @@ func (s *Service) fillWaitReasonAndHandover(ctx context.Context, status *Status)
 	if status.Owner == "" {
 		blocks = r.BlockReasons(ctx, j, s.runConfig().Now())
 	} else {
-		reasons, blocks = nil, j.RecordedBlockReasons(s.runConfig().Now())
+		reasons = nil // some program is running the job, whether or not this one could
+		blocks = j.RecordedBlockReasons(s.runConfig().Now())
 	}
 	for _, b := range blocks {
 		if b.Rule != "max-concurrent" && b.Rule != "serial" {
@@ -516,18 +532,20 @@ func (s *Service) Watch(ctx context.Context, id string, f func(Status) error) er
 	var seen int64
 	for {
 		status, err := s.getWithOwner(ctx, id)
-		if err == nil && !isSameJobStatus(last, status) {
-			last = status
-			if err := f(status); err != nil {
-				return lifecycle.Wrap(err, "")
-			}
-			if status.State != lifecycle.StateOpen {
-				return nil
-			}
-		}
 		if err == nil {
+			if !isSameJobStatus(last, status) {
+				last = status
+				if err := f(status); err != nil {
+					return lifecycle.Wrap(err, "")
+				}
+				if status.State != lifecycle.StateOpen {
+					return nil
+				}
+			}
 			seen, err = s.waitForChange(ctx, status, seen)
 		}
+
+		// The read and the wait can both fail temporarily.
 		if lifecycle.KindOf(err).Temporary() && ctx.Err() == nil {
 			err = s.sleepPollInterval(ctx)
 		}
@@ -547,13 +565,14 @@ func (s *Service) waitForChange(ctx context.Context, status Status, seen int64) 
 	if status.Owner == "" {
 		return s.journal.Wait(ctx, status.ID, seen)
 	}
+
 	within, cancel := context.WithTimeout(ctx, ownerCheckInterval)
 	defer cancel()
-	now, err := s.journal.Wait(within, status.ID, seen)
+	revision, err := s.journal.Wait(within, status.ID, seen)
 	if within.Err() != nil {
 		return seen, ctx.Err()
 	}
-	return now, err
+	return revision, err
 }
 
 func isSameJobStatus(a, b Status) bool {

@@ -63,6 +63,7 @@ func newSubmitRequest(spec Spec, opts []Option) (r submitRequest, err error) {
 	if spec == nil || isNilPointer {
 		return r, lifecycle.Invalid.Errorf("the spec is nil")
 	}
+
 	for _, o := range opts {
 		if o != nil {
 			o(&r)
@@ -143,9 +144,11 @@ func (r submitRequest) digest() string { return fmt.Sprintf("%x", sha256.Sum256(
 // change, when its own record is durable. Two competing jobs therefore never both proceed.
 func (s *Service) Submit(ctx context.Context, spec Spec, opts ...Option) (id string, err error) {
 	req, err := newSubmitRequest(spec, opts)
-	if err == nil {
-		id, _, err = s.submitJob(ctx, req)
+	if err != nil {
+		return "", lifecycle.Wrap(err, "")
 	}
+
+	id, _, err = s.submitJob(ctx, req)
 	return id, s.forbidUnsafeRetry(ctx, req, lifecycle.Wrap(err, ""))
 }
 
@@ -159,6 +162,7 @@ func (s *Service) Run(ctx context.Context, spec Spec, opts ...Option) error {
 	if err != nil {
 		return lifecycle.Wrap(err, "")
 	}
+
 	req.awaitsResult = true
 	ctx = guard.WithOperation(ctx)
 	id, oldHosts, err := s.submitJob(ctx, req)
@@ -207,26 +211,38 @@ func (s *Service) submitJob(ctx context.Context, req submitRequest) (id string, 
 		}
 	}
 
+	oldHosts, err = s.continueEarlierJob(ctx, kind, req, *earlier)
+	if err != nil {
+		return "", nil, err
+	}
+	return earlier.Run, oldHosts, nil
+}
+
+// continueEarlierJob accepts req as a retry of the earlier job, and reopens that job if needed.
+func (s *Service) continueEarlierJob(
+	ctx context.Context, kind Kind, req submitRequest, earlier scheduler.Status,
+) (oldHosts []string, err error) {
 	if req.id == "" {
-		oldHosts, err = s.listOldHosts(ctx, kind, *earlier)
+		oldHosts, err = s.listOldHosts(ctx, kind, earlier)
 		if err != nil {
-			return "", nil, err
+			return nil, err
 		}
 	}
+
 	// Unlike Run, Submit cannot report afterwards that the job's result comes from old work.
 	wouldMislead := !req.awaitsResult && kind.isTooLateToJoin != nil
 	mayFinishOldJob := !wouldMislead && !kind.erases(req.spec)
 	if len(oldHosts) > 0 && !mayFinishOldJob {
-		return "", nil, newOldJobError(*earlier, "its work on "+abbreviateNames(oldHosts)+" is too old to count")
+		return nil, newOldJobError(earlier, "its work on "+abbreviateNames(oldHosts)+" is too old to count")
 	}
 
-	if isContinuedByRetry(*earlier) {
+	if isContinuedByRetry(earlier) {
 		reopen := func() error { return s.reopenForRetry(ctx, earlier.Run) }
 		if err := s.pauseOthersAndAdmit(ctx, earlier.Job, reopen); err != nil {
-			return "", nil, err
+			return nil, err
 		}
 	}
-	return earlier.Run, oldHosts, nil
+	return oldHosts, nil
 }
 
 // submitNewJob creates a job for req. It may still find an earlier job instead, if a concurrent
@@ -291,6 +307,7 @@ func (s *Service) createJob(ctx context.Context, r *scheduler.Rollout) (string, 
 	if _, err := work.checkNewJob(ctx, r, s.runConfig().Now()); err != nil {
 		return "", err
 	}
+
 	defer s.wakeServeLoop()
 	// A client that disconnects must not leave a partially created job.
 	err = r.Create(context.WithoutCancel(ctx), s.runOptions()...)
@@ -312,6 +329,7 @@ func (s *Service) buildRolloutForRequest(ctx context.Context, req submitRequest)
 	}
 	j.Labels = req.labels
 	j.Digest = req.digest()
+
 	switch {
 	case req.id != "":
 	case kind.newID != nil:

@@ -16,7 +16,7 @@ type IntOrPercent struct {
 	Percent int // percentage of the hosts, 1 to 100
 }
 
-// HostCount returns the number of hosts that a selects out of n. Percentages are rounded down, but
+// HostCount returns the number of hosts that p selects out of n. Percentages are rounded down, but
 // to no less than 1: a limit of 0 would stop the rollout.
 func (p IntOrPercent) HostCount(n int) int {
 	share := max(1, n*p.Percent/100)
@@ -56,16 +56,16 @@ func (p *IntOrPercent) UnmarshalText(text []byte) error {
 
 // ParseIntOrPercent parses "3", "25%", "3,25%" or "". Any other text is [lifecycle.Invalid].
 func ParseIntOrPercent(text string) (IntOrPercent, error) {
-	var a IntOrPercent
+	var amount IntOrPercent
 	if text == "" {
-		return a, nil
+		return amount, nil
 	}
 
 	for part := range strings.SplitSeq(text, ",") {
-		field := &a.Count
+		field := &amount.Count
 		number, isShare := strings.CutSuffix(part, "%")
 		if isShare {
-			field = &a.Percent
+			field = &amount.Percent
 		}
 
 		n, err := strconv.ParseUint(number, 10, 31)
@@ -76,7 +76,7 @@ func ParseIntOrPercent(text string) (IntOrPercent, error) {
 		}
 		*field = int(n)
 	}
-	return a, a.validate("the amount")
+	return amount, amount.validate("the amount")
 }
 
 func (p IntOrPercent) validate(what string) error {

@@ -101,17 +101,22 @@ func (p Policy) Check() error {
 // invalid policy lets no host start.
 func (p Policy) MayStartAt(t time.Time) bool {
 	windows, err := p.validateAndParseWindows()
+	if err != nil {
+		return false
+	}
+
 	isOpen, _ := windows.IsOpenAt(t)
 	isTooLate := !p.NotAfter.IsZero() && !t.Before(p.NotAfter)
-	return err == nil && isOpen && !isTooLate && !t.Before(p.NotBefore)
+	return isOpen && !isTooLate && !t.Before(p.NotBefore)
 }
 
 func (p Policy) validate() error {
-	for what, n := range map[string]int64{
+	numbers := map[string]int64{
 		"MaxConcurrent": int64(p.MaxConcurrent), "Canary": int64(p.Canary), "MaxPerGroup": int64(p.MaxPerGroup),
 		"Budget.MinTried": int64(p.Budget.MinTried), "Waves.Soak": int64(p.Waves.Soak),
 		"DisruptionDeadline": int64(p.DisruptionDeadline),
-	} {
+	}
+	for what, n := range numbers {
 		if n < 0 {
 			return lifecycle.Invalid.Errorf("%s is negative", what)
 		}
@@ -122,10 +127,11 @@ func (p Policy) validate() error {
 		}
 	}
 
-	for what, a := range map[string]IntOrPercent{
+	amounts := map[string]IntOrPercent{
 		"MaxUnavailable": p.MaxUnavailable, "Waves.Size": p.Waves.Size, "Budget.Total": p.Budget.Total,
-	} {
-		if err := a.validate(what); err != nil {
+	}
+	for what, amount := range amounts {
+		if err := amount.validate(what); err != nil {
 			return err
 		}
 	}
