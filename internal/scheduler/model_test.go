@@ -390,7 +390,7 @@ type modelSummary struct {
 	inGroup                      [8]int
 	lastEnd                      int64
 	openBelow                    int  // the lowest wave with a host that neither ended nor is set aside
-	hasOpenCanary                bool // a canary has not ended
+	canaryOpen                   bool // a canary has not ended
 	turn                         int  // the only group that may continue; -1 for any
 }
 
@@ -414,7 +414,7 @@ func (m *rolloutModel) summarizeHosts() modelSummary {
 			s.openBelow = min(s.openBelow, m.waves[i])
 		}
 		if h.ended == never && i < m.policy.Canary+m.replacedCanaries {
-			s.hasOpenCanary = true
+			s.canaryOpen = true
 		}
 	}
 	return s
@@ -430,7 +430,7 @@ func (m *rolloutModel) isWaveOpen(s *modelSummary, wave int) bool {
 		return true
 	}
 	soaked := s.lastEnd == never || m.now >= s.lastEnd+int64(time.Duration(m.policy.Waves.Soak)/time.Second)
-	return s.openBelow == wave && s.running == 0 && !s.hasOpenCanary && soaked
+	return s.openBelow == wave && s.running == 0 && !s.canaryOpen && soaked
 }
 
 // findCurrentGroup sets s.turn if groups run one after the other.
