@@ -1,0 +1,291 @@
+package job
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/scheduler"
+	"github.com/ncnkit/lifecycle/journal"
+)
+
+// Detail selects the parts of a [Status] that require more than reading the job's own records.
+type Detail int
+
+// The details of [Service.Get]. Each includes the one before.
+const (
+	// WithOverview adds LastOwner, WaitReason, NeedsHandover and brief Advice, and is suitable for
+	// polling. For an open job without an owner, Get spends up to 5 seconds querying the cluster
+	// for hosts that are out of service. The advice contacts no host and includes [RemedyContinue]
+	// for an open job only if the job is paused or interrupted. For an unfinished rebuild or
+	// upgrade that no process is working on, Get also reads the backup store, which can take up to
+	// a minute.
+	WithOverview Detail = iota + 1
+	// WithSteps adds the steps of each host, and all Advice. Get then reads one run for each
+	// started host. The kind's advice may take a minute: see [Definition].Advise.
+	WithSteps
+)
+
+// Get returns the state of a job. An unknown ID, and a deleted job that has ended, are
+// [lifecycle.NotFound].
+func (s *Service) Get(ctx context.Context, id string, details ...Detail) (status Status, err error) {
+	switch {
+	case slices.Contains(details, WithSteps):
+		status, err = s.getWithSteps(ctx, id)
+	case slices.Contains(details, WithOverview):
+		status, err = s.getWithOverview(ctx, id)
+	default:
+		status, err = s.getWithOwner(ctx, id)
+	}
+	return status, lifecycle.Wrap(err, "")
+}
+
+func (s *Service) loadJob(ctx context.Context, id string) (scheduler.Status, error) {
+	if lifecycle.CheckRunID(id) != nil {
+		return scheduler.Status{}, lifecycle.NotFound.Errorf("there is no job %.80q", id)
+	}
+	j, err := scheduler.Load(ctx, s.journal, id)
+	if errors.Is(err, lifecycle.Invalid) {
+		return scheduler.Status{}, lifecycle.NotFound.Errorf("%s is a run, not a job", id)
+	}
+	return j, err
+}
+
+// getStatus returns the status from the job's records alone, which do not show whether a process is
+// running the job.
+func (s *Service) getStatus(ctx context.Context, id string) (Status, error) {
+	j, err := s.loadJob(ctx, id)
+	if err != nil {
+		return Status{}, err
+	}
+	return statusFromRollout(j), nil
+}
+
+// getWithOwner is like getStatus, but also sets Owner and adjusts Activity to match.
+func (s *Service) getWithOwner(ctx context.Context, id string) (Status, error) {
+	j, err := s.loadJob(ctx, id)
+	if err != nil {
+		return Status{}, err
+	}
+	status := statusFromRollout(j)
+	if status.State != lifecycle.StateOpen {
+		return status, nil
+	}
+
+	status.Owner, err = s.journal.Owner(ctx, id)
+	if err != nil {
+		return status, err
+	}
+	isMeantToRun := j.Hosts.WasOwned && status.Paused == "" && status.Canceled == ""
+	if status.Owner != "" || !isMeantToRun || s.awaitsHandover(j) {
+		return status, nil
+	}
+
+	// The owner may have ended the job between the two reads.
+	status, err = s.getStatus(ctx, id)
+	if err != nil {
+		return status, err
+	}
+	if status.State == lifecycle.StateOpen {
+		status.Activity = ActivityInterrupted
+	}
+	return status, nil
+}
+
+// awaitsHandover reports whether this program has deliberately left the job to another process.
+func (s *Service) awaitsHandover(j scheduler.Status) bool {
+	r, err := s.restoreRunnableRollout(j)
+	return err == nil && r.CheckHandover(j, s.runConfig().Now()) != nil
+}
+
+func (s *Service) getWithSteps(ctx context.Context, id string) (Status, error) {
+	status, err := s.getWithOwner(ctx, id)
+	if err != nil {
+		return status, err
+	}
+
+	for i, h := range status.Hosts {
+		if h.Run == "" {
+			continue
+		}
+		run, err := journal.ReadStatus(ctx, s.journal, h.Run)
+		hasNoRun := errors.Is(err, lifecycle.NotFound) // the host is being planned, or was refused then
+		if err != nil && !hasNoRun {
+			return status, lifecycle.Wrap(err, h.Name)
+		}
+
+		status.Hosts[i].setStepsAndFailedStep(run.Steps)
+		status.Hosts[i].Step = run.Step
+		if hasNoRun && h.State == HostRunning {
+			status.Hosts[i].Message = "is being planned"
+		}
+	}
+
+	status, err = s.addLastOwnerAndWaitReason(ctx, status)
+	if err != nil {
+		return status, err
+	}
+
+	status.Image = s.describeImage(status)
+	status.Advice = slices.DeleteFunc(s.adviseFully(ctx, status), status.isNeedlessContinue)
+	return s.addPausedJobs(ctx, status), nil
+}
+
+// isNeedlessContinue reports whether the advice is to continue this job although it is already
+// making progress.
+func (s Status) isNeedlessContinue(a Advice) bool {
+	isInProgress := s.Owner != "" && s.Paused == "" && !s.hasHostInState(HostHeld)
+	return isInProgress && a.Remedy == RemedyContinue && cmp.Or(a.Job, s.ID) == s.ID
+}
+
+func (s *Service) getWithOverview(ctx context.Context, id string) (Status, error) {
+	status, err := s.getWithOwner(ctx, id)
+	if err != nil {
+		return status, err
+	}
+	status, err = s.addLastOwnerAndWaitReason(ctx, status)
+	if err != nil {
+		return status, err
+	}
+	if status.Owner != "" {
+		if err := s.fillStepBlockers(ctx, status.Hosts); err != nil {
+			return status, err
+		}
+	}
+
+	status.Image = s.describeImage(status)
+	status.Advice = s.adviseBriefly(status)
+	status.Advice = s.addAdviceOfKind(ctx, status, WithOverview)
+	return s.addPausedJobs(ctx, status), nil
+}
+
+// maxOverviewRuns keeps an overview cheap for a job with thousands of running hosts.
+const maxOverviewRuns = 20
+
+// fillStepBlockers sets the Blocker of the first running hosts from their runs.
+func (s *Service) fillStepBlockers(ctx context.Context, hosts []HostStatus) error {
+	reads := 0
+	for i := range hosts {
+		h := &hosts[i]
+		if h.State != HostRunning || h.Blocker != "" || reads == maxOverviewRuns {
+			continue
+		}
+		reads++
+		run, err := journal.ReadStatus(ctx, s.journal, h.Run)
+		if ignoreNotFound(err) != nil { // a host that is being planned has no run yet
+			return lifecycle.Wrap(err, h.Name)
+		}
+		for _, step := range run.Steps {
+			h.Blocker = cmp.Or(h.Blocker, step.Blocker)
+		}
+	}
+	return nil
+}
+
+func (s *Service) addLastOwnerAndWaitReason(ctx context.Context, status Status) (Status, error) {
+	id := status.ID
+	if status.State != lifecycle.StateOpen {
+		return status, nil
+	}
+
+	heads, err := s.journal.Find(ctx, journal.Query{Open: true})
+	if i := slices.IndexFunc(heads, func(h journal.RunSummary) bool { return h.Run == id }); i >= 0 {
+		status.LastOwner = heads[i].Owner
+	}
+	if err != nil {
+		return status, err
+	}
+
+	err = s.fillWaitReasonAndHandover(ctx, &status)
+	return status, err
+}
+
+func (h *HostStatus) setStepsAndFailedStep(steps []journal.StepStatus) {
+	h.Steps = steps
+	i := slices.IndexFunc(steps, func(s journal.StepStatus) bool { return s.Outcome == lifecycle.OutcomeFailed })
+	if i < 0 {
+		return
+	}
+	h.FailedStep = steps[i].ID
+	if h.State == HostRunning {
+		h.Message = steps[i].ID + ": " + steps[i].Message
+	}
+}
+
+// fillWaitReasonAndHandover sets WaitReason, NeedsHandover and the blockers of the hosts.
+func (s *Service) fillWaitReasonAndHandover(ctx context.Context, status *Status) error {
+	j, err := scheduler.Load(ctx, s.journal, status.ID)
+	if err != nil {
+		return err
+	}
+	if j.State != lifecycle.StateOpen {
+		return nil
+	}
+
+	status.setBlockers(j.Hosts.Hosts)
+	if j.Hosts.Canceled != "" {
+		status.WaitReason = "canceled " + j.Hosts.Canceled + ": ends at the next safe point"
+		return nil
+	}
+
+	var reasons []string
+	r, err := s.restoreRunnableRollout(j)
+	if err != nil {
+		r = &scheduler.Rollout{ID: j.Run}
+		reasons = []string{"only another program can run the job: " + err.Error()}
+	}
+	if err := r.CheckHandover(j, s.runConfig().Now()); err != nil {
+		status.WaitReason = err.Error()
+		status.NeedsHandover = true
+		return nil
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	var blocks []scheduler.BlockReason
+	if status.Owner == "" {
+		blocks = r.BlockReasons(ctx, j, s.runConfig().Now())
+	} else {
+		reasons = nil // some program is running the job, whether or not this one could
+		blocks = j.RecordedBlockReasons(s.runConfig().Now())
+	}
+	for _, b := range blocks {
+		if b.Rule != "max-concurrent" && b.Rule != "serial" {
+			reasons = append(reasons, b.String())
+		}
+	}
+	status.WaitReason = strings.Join(reasons, "; ")
+	status.SuggestedLimit = cmp.Or(status.SuggestedLimit, scheduler.SuggestedLimit(blocks))
+	return nil
+}
+
+// setBlockers sets the Blocker of each running host. If the job has no owner, nothing is waiting,
+// so recorded blockers are stale and are dropped.
+func (s *Status) setBlockers(recorded []scheduler.HostState) {
+	for i := range s.Hosts {
+		h := &s.Hosts[i]
+		isOwned := s.Owner != "" && h.State == HostRunning
+		if isOwned && i < len(recorded) && recorded[i].Host == h.Name {
+			h.Blocker = recorded[i].Blocker
+		}
+		for k := range h.Steps {
+			if !isOwned {
+				h.Steps[k].Blocker = ""
+			}
+			h.Blocker = cmp.Or(h.Blocker, h.Steps[k].Blocker)
+		}
+	}
+}
+
+// describeImage returns the job's image, or "" if this program does not support the job's kind.
+func (s *Service) describeImage(status Status) string {
+	kind, err := s.findKind(status.Kind)
+	if err != nil {
+		return ""
+	}
+	return kind.image(status.Spec)
+}
