@@ -57,7 +57,8 @@ func parseAttributes(listing string) (all []attribute) {
 		if sizeAndName, ok := strings.CutPrefix(line, "  x: "); ok {
 			_, name, _ := strings.Cut(sizeAndName, " ")
 			if a := (attribute{file, name}); !a.isSetBySystem() {
-				all, names[file] = append(all, a), append(names[file], name)
+				all = append(all, a)
+				names[file] = append(names[file], name)
 			}
 		} else if root, ok := strings.CutPrefix(line, "unlisted "); ok {
 			all = append(all, attribute{file: root})

@@ -123,11 +123,7 @@ func (b Backup) CheckReadableAndCurrent(ctx context.Context) error {
 		return nil
 	}
 
-	listing, err := b.scanPaths(ctx, b.backupPaths())
-	var unsaved []string
-	if err == nil && !isEncryptedAndUnread(m) {
-		unsaved, err = b.findUnsavedChanges(ctx, m, listing)
-	}
+	listing, changed, err := b.scanForChanges(ctx, m)
 	if err != nil {
 		if step.Succeeded(ctx, stepid.Wipe) {
 			// A wiped node may hang, and only a boot can recover it, so do not block that boot.
@@ -136,16 +132,15 @@ func (b Backup) CheckReadableAndCurrent(ctx context.Context) error {
 		return err
 	}
 
-	unsaved = slices.DeleteFunc(unsaved, b.isVolatile)
-	if len(unsaved) > 0 {
+	changed = slices.DeleteFunc(changed, b.isVolatile)
+	if len(changed) > 0 {
 		refusal := lifecycle.Precondition.Errorf(
 			"/%s has changed since the backup; continue the job for a new backup, "+
 				"or, if the path changes constantly, accept losing its latest changes (loss ID: %s:/%[1]s)",
-			unsaved[0],
-			WritesLoss,
-		)
-		return lifecycle.WrapOption(refusal, "Consent.Accept["+WritesLoss+":/"+unsaved[0]+"]")
+			changed[0], WritesLoss)
+		return lifecycle.WrapOption(refusal, "Consent.Accept["+WritesLoss+":/"+changed[0]+"]")
 	}
+
 	if step.Succeeded(ctx, stepid.Wipe) {
 		return nil
 	}
@@ -153,6 +148,20 @@ func (b Backup) CheckReadableAndCurrent(ctx context.Context) error {
 		return err
 	}
 	return b.checkLosesNoAttributes(listing)
+}
+
+// scanForChanges returns the listing of the backup paths, and the files that have changed since the
+// backup m. It finds no changes if the entries of m are unknown.
+func (b Backup) scanForChanges(ctx context.Context, m backup.Manifest) (listing string, changed []string, err error) {
+	listing, err = b.scanPaths(ctx, b.backupPaths())
+	if err != nil {
+		return "", nil, err
+	}
+	if isEncryptedAndUnread(m) {
+		return listing, nil, nil
+	}
+	changed, err = b.findUnsavedChanges(ctx, m, listing)
+	return listing, changed, err
 }
 
 // isVolatile reports whether a name, relative to /, may change after the backup.
@@ -321,15 +330,15 @@ func (b Backup) wasRestoredIncomplete(ctx context.Context) bool {
 		return false
 	}
 
-	s, err := b.LocateNodeFiles(ctx, id)
+	state, err := b.LocateNodeFiles(ctx, id)
 	if err != nil {
 		return false
 	}
 	restored := id.Mark.Source
-	if !s.OnNode || restored == Current {
+	if !state.OnNode || restored == Current {
 		return true
 	}
-	return b.IsMissingRequiredPaths(ctx, restored) || b.IsMissingRequiredPaths(ctx, s.Source)
+	return b.IsMissingRequiredPaths(ctx, restored) || b.IsMissingRequiredPaths(ctx, state.Source)
 }
 
 // IsMissingRequiredPaths reports whether a source is known to be missing a path that the node's
@@ -339,12 +348,16 @@ func (b Backup) IsMissingRequiredPaths(ctx context.Context, source string) bool 
 		return source == None
 	}
 	m, err := backup.LoadManifest(ctx, b.Store, source, b.Options...)
+	if err != nil {
+		return false
+	}
+
 	isMissing := func(root string) bool {
 		return !slices.ContainsFunc(m.Entries, func(e backup.Entry) bool {
 			return e.Type != backup.Dir && strings.HasPrefix(e.Path+"/", root+"/")
 		})
 	}
-	return err == nil && !isEncryptedAndUnread(m) && slices.ContainsFunc(b.Required, isMissing)
+	return !isEncryptedAndUnread(m) && slices.ContainsFunc(b.Required, isMissing)
 }
 
 // IsRecordOnly reports whether a backup is known to contain none of the node's files, like the

@@ -21,7 +21,8 @@ import (
 
 // contentOptions returns the rules for the entries of a new backup of paths.
 func (b Backup) contentOptions(paths []string) []backup.Option {
-	requested, podDirs := newPathSet(slices.Concat(paths, b.backupPaths())), b.podDirs(paths)
+	requested := newPathSet(slices.Concat(paths, b.backupPaths()))
+	podDirs := b.podDirs(paths)
 	isRequested := func(e backup.Entry) bool {
 		isPodDir := e.Type == backup.Dir && slices.Contains(podDirs, e.Path)
 		return isPodDir || requested.covers(e.Path)
@@ -30,7 +31,8 @@ func (b Backup) contentOptions(paths []string) []backup.Option {
 	// The scan for unsaved files protects the targets of a volume's links. The role's own paths
 	// remain checked, because a dangling authorized_keys would lock us out.
 	isScanOn := !unsaved.Scope{Disposable: b.Disposable}.SkipsEverything()
-	extra, own := newPathSet(b.Record.Paths), newPathSet(b.Paths)
+	extra := newPathSet(b.Record.Paths)
+	own := newPathSet(b.Paths)
 	allowsLink := func(e backup.Entry) bool {
 		return isScanOn && extra.covers(path.Dir(e.Path)) && !own.covers(e.Path)
 	}
@@ -81,6 +83,7 @@ func (b Backup) Precheck(ctx context.Context) error {
 	if err != nil && !errors.As(err, new(*lifecycle.ExitError)) { // find fails if a file vanishes
 		return err
 	}
+
 	opts := slices.Concat(b.Options, b.contentOptions(paths))
 	listing, _, hasGaps := strings.Cut(listing, "\nunlisted ")
 	if hasGaps { // tar fails if a directory vanishes, and may then have missed the target of a link

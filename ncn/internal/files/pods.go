@@ -42,7 +42,7 @@ func (b Backup) withoutNewDefaults(ctx context.Context, m backup.Manifest) (back
 	if !b.Installs || len(defaults) == 0 {
 		return m, nil
 	}
-	now, err := b.statPaths(ctx, defaults)
+	onNode, err := b.statPaths(ctx, defaults)
 	if err != nil {
 		return m, err
 	}
@@ -50,7 +50,7 @@ func (b Backup) withoutNewDefaults(ctx context.Context, m backup.Manifest) (back
 	saved := m.Entries
 	m.Entries = slices.DeleteFunc(slices.Clone(saved), func(e backup.Entry) bool {
 		isInside := func(other backup.Entry) bool { return strings.HasPrefix(other.Path, e.Path+"/") }
-		stat, exists := now[e.Path]
+		stat, exists := onNode[e.Path]
 		hasSavedContent := stat.isDir() && slices.ContainsFunc(saved, isInside)
 		return exists && !hasSavedContent
 	})
@@ -117,23 +117,24 @@ func (b Backup) podDirs(paths []string) []string {
 // writeDirs writes the directories that static pods need, and those in /etc that hide a saved file
 // from other users. A restore would otherwise create the latter world-readable.
 func (b Backup) writeDirs(ctx context.Context, out *tar.Writer, paths []string) error {
-	needed, dirs := b.Record.StaticPods.Paths(staticpod.Dir), b.podDirs(paths)
+	needed := b.Record.StaticPods.Paths(staticpod.Dir)
+	dirs := b.podDirs(paths)
 	if len(dirs) == 0 {
 		return nil
 	}
 
-	now, err := b.statPaths(ctx, dirs)
+	onNode, err := b.statPaths(ctx, dirs)
 	if err != nil {
 		return err
 	}
 	for _, dir := range dirs {
 		h := &tar.Header{Typeflag: tar.TypeDir, Name: dir + "/", ModTime: b.Info.Created, Format: tar.FormatGNU}
-		_, _ = fmt.Sscanf(now[dir].modeAndOwner, "%x:%d:%d", &h.Mode, &h.Uid, &h.Gid)
+		_, _ = fmt.Sscanf(onNode[dir].modeAndOwner, "%x:%d:%d", &h.Mode, &h.Uid, &h.Gid)
 		h.Mode &= 0o7777
 
 		isPrivate := h.Mode&0o001 == 0
 		isWanted := isPrivate || slices.Contains(needed, dir)
-		if !now[dir].isDir() || !isWanted {
+		if !onNode[dir].isDir() || !isWanted {
 			continue
 		}
 		if err := out.WriteHeader(h); err != nil {
@@ -147,26 +148,30 @@ func (b Backup) copyWithoutKeys(out *tar.Writer, r io.Reader) error {
 	// tar.Reader accepts an archive that is truncated between entries, so check for the trailer.
 	const trailerSize = 1024
 	counted := &io.LimitedReader{R: r, N: math.MaxInt64}
-	for in := tar.NewReader(counted); ; {
+	in := tar.NewReader(counted)
+	var bytesAfterLastEntry int64
+	for {
 		before := counted.N
 		h, err := in.Next()
-		switch {
-		case err == nil:
-			if err := b.copyEntry(out, h, in); err != nil {
-				return err
-			}
-			continue
-		case !errors.Is(err, io.EOF):
+		if errors.Is(err, io.EOF) {
+			bytesAfterLastEntry = before - counted.N
+			break
+		}
+		if err != nil {
 			return err
 		}
-		if _, err := io.Copy(io.Discard, r); err != nil {
+		if err := b.copyEntry(out, h, in); err != nil {
 			return err
 		}
-		if before-counted.N < trailerSize {
-			return io.ErrUnexpectedEOF
-		}
-		return out.Close()
 	}
+
+	if _, err := io.Copy(io.Discard, r); err != nil {
+		return err
+	}
+	if bytesAfterLastEntry < trailerSize {
+		return io.ErrUnexpectedEOF
+	}
+	return out.Close()
 }
 
 // copyEntry copies one entry unless it is withheld. It returns an error for keys that the plan does

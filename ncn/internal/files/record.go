@@ -167,14 +167,17 @@ func (b Backup) LocateNodeFiles(ctx context.Context, id machine.Identity) (s Sta
 	isLost := !hasVanished && b.isRebuildUnknownToStore(ctx, id, s)
 	wasNeverSaved := len(s.Backups) == 0 && !hasVanished && !isLost
 	stage := id.Mark.Stage
-	s.Stage, s.Source, s.Overwrites = stage, s.Last.Source, true
+	s.Stage = stage
+	s.Source = s.Last.Source
+	s.Overwrites = true
 	switch {
-	case !id.HasResponded():
+	case !id.HasResponded(): // only a backup can provide the files
 	case b.Machine.Node.Role == lifecycle.Storage && id.Wiped != "" && id.Ceph == "": // its volumes are gone
 	case stage == Restoring && !namesBackup(id.Mark.Source):
 		s.Ambiguity = "the node reports an interrupted restore, but not from one of its own backups"
 	case stage == Restoring:
-		s.Source, s.Ambiguity = id.Mark.Source, ""
+		s.Source = id.Mark.Source
+		s.Ambiguity = ""
 	default:
 		s.OnNode = stage != "" || wasNeverSaved || s.Source == None || id.Installed == s.Last.Installation
 	}
@@ -220,40 +223,43 @@ func (b Backup) recoverRecordFromPermit(ctx context.Context, id machine.Identity
 	if b.ReadExtract == nil || isRecorded {
 		return false, nil
 	}
-	kept, err := b.ReadExtract(ctx)
+	extract, err := b.ReadExtract(ctx)
 	if err != nil {
 		return false, err
 	}
 
-	hasVanished := kept.Prefix > s.NewestBackupPrefix() // prefixes sort by time
+	hasVanished := extract.Prefix > s.NewestBackupPrefix() // prefixes sort by time
 	if hasVanished {
-		s.Last = kept.Record
+		s.Last = extract.Record
 	}
-	if kept.DeletedNode != nil && kept.Prefix >= s.NewestBackupPrefix() {
-		s.Last.Kube = *kept.DeletedNode
+	if extract.DeletedNode != nil && extract.Prefix >= s.NewestBackupPrefix() {
+		s.Last.Kube = *extract.DeletedNode
 	}
 	return hasVanished, nil
 }
 
+// readLatestRecord sets s.Last from the newest readable backup, and s.Ambiguity if it had to skip a
+// newer one.
 func (b Backup) readLatestRecord(ctx context.Context, id machine.Identity, s *State) error {
 	for _, saved := range s.Backups {
 		m, err := backup.LoadManifest(ctx, b.Store, saved.Prefix, b.Options...)
 		if err != nil && !isMissingOrDamaged(err) {
 			return err
 		}
-		if err == nil && len(m.Meta) == 0 { // created directly with package backup, so it has no record
+		isReadable := err == nil
+		if isReadable && len(m.Meta) == 0 { // created directly with package backup, so it has no record
 			s.Last.Source = saved.Prefix
 			if !m.Created.Before(id.InstalledAt()) {
 				s.Last.Installation = id.Installed
 			}
 			return nil
 		}
-		if err == nil {
-			if err = json.Unmarshal(m.Meta, &s.Last); err == nil {
-				return nil
-			}
+		if isReadable && json.Unmarshal(m.Meta, &s.Last) == nil {
+			return nil
 		}
-		s.Last, s.Ambiguity = Record{}, cmp.Or(s.Ambiguity, "the manifest of "+saved.Prefix+" cannot be read")
+
+		s.Last = Record{}
+		s.Ambiguity = cmp.Or(s.Ambiguity, "the manifest of "+saved.Prefix+" cannot be read")
 	}
 	return nil
 }
@@ -287,26 +293,33 @@ func (b Backup) DetectSourceAmbiguity(ctx context.Context, s State) (State, erro
 	if !comparesFiles {
 		return s, nil
 	}
+	return b.detectChangesSinceInstall(ctx, s, m)
+}
 
+// detectChangesSinceInstall returns s with Ambiguity set if the unrestored node has changed files
+// that are not in its source, m.
+func (b Backup) detectChangesSinceInstall(ctx context.Context, s State, m backup.Manifest) (State, error) {
 	b.Record.Paths = slices.Concat(b.Record.Paths, s.Last.Paths)
 	b.Record.StaticPods = recordOf(m).StaticPods
-	unsaved, err := b.listUnsavedChanges(ctx, m, b.backupPaths())
+	changed, err := b.listUnsavedChanges(ctx, m, b.backupPaths())
 	if s.Stage == Restoring { // The restore has stopped the services, and moves their data aside.
 		replaced := Backup{Services: s.Last.Services}.listReplacedDirs(m)
-		unsaved = slices.DeleteFunc(unsaved, func(name string) bool { return isBeneath(name, replaced...) })
+		changed = slices.DeleteFunc(changed, func(name string) bool { return isBeneath(name, replaced...) })
 	}
+
 	hasLaterBackup := s.Last.Source == s.Source && s.NewestBackupPrefix() != s.Source
-	if len(unsaved) > 0 && s.Stage == Restoring && hasLaterBackup {
+	if len(changed) > 0 && s.Stage == Restoring && hasLaterBackup {
 		// The interrupted restore has saved the files that it was going to replace.
 		if saved, loadErr := b.loadEntries(ctx, s.NewestBackupPrefix()); loadErr == nil {
-			unsaved, err = b.listUnsavedChanges(ctx, saved, unsaved)
+			changed, err = b.listUnsavedChanges(ctx, saved, changed)
 		}
 	}
-	if len(unsaved) > 0 {
+
+	if len(changed) > 0 {
 		s.Ambiguity = fmt.Sprintf(
 			"the node was installed after the backup %s and never restored, and /%s has changed since",
-			s.Source, unsaved[0])
-		s.Overwrites = len(filesOverwrittenByRestore(m, unsaved)) > 0
+			s.Source, changed[0])
+		s.Overwrites = len(filesOverwrittenByRestore(m, changed)) > 0
 	}
 	return s, err
 }
@@ -341,12 +354,12 @@ func (b Backup) findUnsavedChanges(ctx context.Context, m backup.Manifest, listi
 	}
 
 	slices.Sort(changed)
-	now, err := b.statEntries(ctx, m, changed)
+	onNode, err := b.statEntries(ctx, m, changed)
 	if err != nil {
 		return nil, err
 	}
 	saved := expectedStats(m)
-	isSaved := func(name string) bool { return now[name].sum == "" || now[name].sum == saved[name].sum }
+	isSaved := func(name string) bool { return onNode[name].sum == "" || onNode[name].sum == saved[name].sum }
 	return slices.DeleteFunc(slices.Compact(changed), isSaved), nil
 }
 

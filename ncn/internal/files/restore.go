@@ -4,7 +4,6 @@ import (
 	"archive/tar"
 	"cmp"
 	"context"
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
@@ -30,8 +29,12 @@ func (b Backup) ReadFile(ctx context.Context, name string) (data []byte, err err
 	if !b.RestoresFromArchive() {
 		return nil, lifecycle.NotFound.Errorf("the plan restores no backup")
 	}
+
+	// Skip the download if the manifest shows that the file is missing. If the manifest cannot be
+	// read, the download reports that.
 	m, err := backup.LoadManifest(ctx, b.Store, b.Source, b.Options...)
-	if err == nil && !isEncryptedAndUnread(m) && !slices.Contains(manifestPaths(m), name) {
+	listsFiles := err == nil && !isEncryptedAndUnread(m)
+	if listsFiles && !slices.Contains(manifestPaths(m), name) {
 		return nil, lifecycle.NotFound.Errorf("%s does not contain /%s", b.Source, name)
 	}
 
@@ -41,20 +44,28 @@ func (b Backup) ReadFile(ctx context.Context, name string) (data []byte, err err
 			if errors.Is(err, io.EOF) {
 				return nil
 			}
-			if err == nil && h.Typeflag == tar.TypeReg && path.Clean(h.Name) == name {
-				content := output.NewBuffer(output.MaxCollected)
-				_, err = io.Copy(content, archive)
-				data = append([]byte{}, content.Bytes()...) // nil means that the file is missing
+			if err != nil {
+				return err
 			}
+			if h.Typeflag != tar.TypeReg || path.Clean(h.Name) != name {
+				continue
+			}
+
+			content := output.NewBuffer(output.MaxCollected)
+			_, err = io.Copy(content, archive)
+			data = append([]byte{}, content.Bytes()...) // not nil, even for an empty file
 			if err != nil {
 				return err
 			}
 		}
 	})
-	if err == nil && data == nil {
-		err = lifecycle.NotFound.Errorf("%s does not contain /%s", b.Source, name)
+	if err != nil {
+		return data, err
 	}
-	return data, err
+	if data == nil {
+		return nil, lifecycle.NotFound.Errorf("%s does not contain /%s", b.Source, name)
+	}
+	return data, nil
 }
 
 // RestoreStep returns the step that restores the node's files.
@@ -71,39 +82,42 @@ func (b Backup) RestoreStep() lifecycle.Step {
 		Help:         "Check the backup and the node's file systems.",
 		Done:         b.isRestored,
 		Precondition: step.ChainChecks(b.checkMayRestore, b.checkUnchangedSinceInstall, b.CheckServicesCanBeRestored),
-		Do: func(ctx context.Context) error {
-			id, err := b.Machine.ReadVerifiedIdentity(ctx)
-			if err != nil {
+		Do:           b.restore,
+	}
+}
+
+// restore restores the files, and records its progress in the node's mark.
+func (b Backup) restore(ctx context.Context) error {
+	id, err := b.Machine.ReadVerifiedIdentity(ctx)
+	if err != nil {
+		return err
+	}
+	if id.Mark.Stage == "" {
+		survived, err := b.hasSurvivingCephFiles(ctx)
+		if err != nil {
+			return err
+		}
+		if survived {
+			return b.restoreExceptCephFiles(ctx, id)
+		}
+	}
+
+	if b.RestoresFromArchive() {
+		err := b.restoreArchive(ctx, b.Kept, func(ctx context.Context, m backup.Manifest) error {
+			if err := b.backUpFilesToOverwrite(ctx, m); err != nil {
 				return err
 			}
-			if id.Mark.Stage == "" {
-				survived, err := b.hasSurvivingCephFiles(ctx)
-				if err != nil {
-					return err
-				}
-				if survived {
-					return b.restoreExceptCephFiles(ctx, id)
-				}
-			}
-
-			if b.RestoresFromArchive() {
-				err := b.restoreArchive(ctx, b.Kept, func(ctx context.Context, m backup.Manifest) error {
-					if err := b.backUpFilesToOverwrite(ctx, m); err != nil {
-						return err
-					}
-					return b.markRestoreStageOnNode(ctx, id, Restoring)
-				})
-				if err != nil {
-					return err
-				}
-			}
-
-			if b.Installs || id.Mark.Stage == Returning {
-				return b.markRestoreStageOnNode(ctx, id, Returning)
-			}
-			return b.markRestoreStageOnNode(ctx, id, Restored)
-		},
+			return b.markRestoreStageOnNode(ctx, id, Restoring, b.Source)
+		})
+		if err != nil {
+			return err
+		}
 	}
+
+	if b.Installs || id.Mark.Stage == Returning {
+		return b.markRestoreStageOnNode(ctx, id, Returning, b.Source)
+	}
+	return b.markRestoreStageOnNode(ctx, id, Restored, b.Source)
 }
 
 // Overlaps reports whether the backup has files at or beneath a directory, which is relative to /.
@@ -116,13 +130,12 @@ func (b Backup) Overlaps(dir string) bool {
 // restoreExceptCephFiles restores the paths that were not on Ceph's volumes. It marks the node only
 // at the end, so that a retried restore also keeps Ceph's files.
 func (b Backup) restoreExceptCephFiles(ctx context.Context, id machine.Identity) error {
-	volumes := b.Required
-	if err := b.restoreArchive(ctx, volumes, b.backUpFilesToOverwrite); err != nil {
+	// The required paths of a storage node are those on Ceph's volumes.
+	if err := b.restoreArchive(ctx, b.Required, b.backUpFilesToOverwrite); err != nil {
 		return err
 	}
 	lifecycle.SetStepMessage(ctx, "Ceph's files have survived the installation, and are kept")
-	b.Source = Current
-	return b.markRestoreStageOnNode(ctx, id, Returning)
+	return b.markRestoreStageOnNode(ctx, id, Returning, Current)
 }
 
 // withoutPaths returns the manifest without the entries at or beneath the roots.
@@ -179,15 +192,15 @@ func (b Backup) hasCephKeyringsOf(ctx context.Context, prefix string) (bool, err
 	if len(keyrings) == 0 {
 		return false, nil
 	}
-	now, err := b.statPaths(ctx, keyrings)
-	return len(now) > 0, err
+	onNode, err := b.statPaths(ctx, keyrings)
+	return len(onNode) > 0, err
 }
 
-func (b Backup) markRestoreStageOnNode(ctx context.Context, id machine.Identity, stage string) error {
+func (b Backup) markRestoreStageOnNode(ctx context.Context, id machine.Identity, stage, source string) error {
 	if id.Mark.Stage == "" && b.Installs {
 		id.Mark.Image = id.Booted.Image.String()
 	}
-	return b.Machine.RunScript(ctx, "ncn.mark-files", stage, cmp.Or(b.Source, id.Mark.Source), id.Mark.Image)
+	return b.Machine.RunScript(ctx, "ncn.mark-files", stage, cmp.Or(source, id.Mark.Source), id.Mark.Image)
 }
 
 // isRestored reports whether the node has the files, and its mark records the restore.
@@ -208,90 +221,114 @@ func (b Backup) isRestored(ctx context.Context) (bool, error) {
 		return true, nil
 	}
 
-	m, err := b.loadEntries(ctx, b.Source)
+	saved, err := b.loadEntries(ctx, b.Source)
 	if err != nil {
 		return false, err
 	}
-	if isEncryptedAndUnread(m) {
+	if isEncryptedAndUnread(saved) {
 		return false, nil
 	}
-	if m, err = b.withoutNewDefaults(ctx, withoutPaths(m, b.Kept)); err != nil {
+	wanted, err := b.selectEntries(ctx, saved, b.Kept)
+	if err != nil {
 		return false, err
 	}
+
 	// Equal files are not enough for a service's directory, which must lose its other files too.
-	if len(b.listReplacedDirs(m)) > 0 && !lifecycle.StepBegan(ctx, stepid.Restore) {
+	if len(b.listReplacedDirs(wanted)) > 0 && !lifecycle.StepBegan(ctx, stepid.Restore) {
 		return false, nil
 	}
-	now, err := b.statEntries(ctx, m, manifestPaths(m))
+	differing, err := b.findDifferingPath(ctx, wanted)
 	if err != nil {
 		return false, err
 	}
-	return firstPathDifferingFromManifest(m, now) == "", nil
+	return differing == "", nil
 }
 
-// restoreArchive restores the source backup, except for the paths in keep. It calls before after
-// verifying the archive and checking for conflicts, and before it changes any file. before gets the
-// entries that may overwrite files on the node.
-func (b Backup) restoreArchive(
-	ctx context.Context, keep []string, before func(context.Context, backup.Manifest) error,
-) error {
-	m, err := b.download(ctx, func(ctx context.Context, tar io.Reader, m backup.Manifest) error {
-		saved := len(m.Entries)
-		m, err := b.withoutNewDefaults(ctx, withoutPaths(m, keep))
+// selectEntries returns the entries of a backup that a restore writes to the node.
+func (b Backup) selectEntries(ctx context.Context, saved backup.Manifest, keep []string) (backup.Manifest, error) {
+	return b.withoutNewDefaults(ctx, withoutPaths(saved, keep))
+}
+
+// prepareFunc runs once all checks of a restore have passed, just before the first file changes. It
+// receives the entries that may overwrite files on the node.
+type prepareFunc func(context.Context, backup.Manifest) error
+
+// restoreArchive restores the source backup, except for the paths in keep, and verifies the result.
+func (b Backup) restoreArchive(ctx context.Context, keep []string, prepare prepareFunc) error {
+	saved, err := b.download(ctx, func(ctx context.Context, archive io.Reader, saved backup.Manifest) error {
+		wanted, err := b.selectEntries(ctx, saved, keep)
 		if err != nil {
 			return err
 		}
-		if saved+len(keep) > 0 && len(m.Entries) == 0 {
-			_, err := io.Copy(io.Discard, tar)
-			return err
-		}
 
-		merged := withoutPaths(m, b.listReplacedDirs(m))
-		had, err := b.statEntries(ctx, m, manifestPaths(merged))
-		if err != nil {
+		mayHaveExcluded := len(saved.Entries) > 0 || len(keep) > 0
+		if mayHaveExcluded && len(wanted.Entries) == 0 { // nothing is left to restore
+			_, err := io.Copy(io.Discard, archive)
 			return err
 		}
-		if err := lifecycle.CheckLease(ctx); err != nil {
-			return err
-		}
-		if err := b.checkNoDirectoryConflict(m, had); err != nil {
-			return err
-		}
-		if err := b.checkRestoredPathsUnused(ctx); err != nil {
-			return err
-		}
-		if err := before(ctx, merged); err != nil {
-			return err
-		}
-
-		lifecycle.NotifyWaiting(ctx, "the files of "+b.Machine.Node.Name, summarizeRestoreChanges(m, had))
-		err = b.unpackOnNode(ctx, tar, m)
-		if errors.Is(err, lifecycle.Unknown) {
-			// The script may have finished although its result was lost, so check the files instead
-			// of running it again (I9).
-			now, statErr := b.statEntries(ctx, m, manifestPaths(m))
-			if statErr == nil && firstPathDifferingFromManifest(m, now) == "" {
-				return nil
-			}
-		}
-		return err
+		return b.restoreEntries(ctx, archive, wanted, prepare)
 	})
 	if err != nil {
 		return err
 	}
 
-	if m, err = b.withoutNewDefaults(ctx, withoutPaths(m, keep)); err != nil {
+	if err := b.verifyRestore(ctx, saved, keep); err != nil {
 		return err
 	}
-	now, err := b.statEntries(ctx, m, manifestPaths(m))
+	return b.checkRestoredPathsUnused(ctx) // The transfer may have taken hours.
+}
+
+// restoreEntries checks for conflicts, and then writes the wanted entries to the node.
+func (b Backup) restoreEntries(
+	ctx context.Context, archive io.Reader, wanted backup.Manifest, prepare prepareFunc,
+) error {
+	// A service's directory is moved aside as a whole, so nothing in it is overwritten.
+	overwriting := withoutPaths(wanted, b.listReplacedDirs(wanted))
+	onNode, err := b.statEntries(ctx, wanted, manifestPaths(overwriting))
 	if err != nil {
 		return err
 	}
-	if path := firstPathDifferingFromManifest(m, now); path != "" {
-		return lifecycle.Internal.Errorf("after the restore, %s differs from the backup; check the node's file system",
-			path)
+
+	if err := lifecycle.CheckLease(ctx); err != nil {
+		return err
 	}
-	return b.checkRestoredPathsUnused(ctx) // The transfer may have taken hours.
+	if err := b.checkNoDirectoryConflict(wanted, onNode); err != nil {
+		return err
+	}
+	if err := b.checkRestoredPathsUnused(ctx); err != nil {
+		return err
+	}
+	if err := prepare(ctx, overwriting); err != nil {
+		return err
+	}
+
+	lifecycle.NotifyWaiting(ctx, "the files of "+b.Machine.Node.Name, summarizeRestoreChanges(wanted, onNode))
+	err = b.unpackOnNode(ctx, archive, wanted)
+	if errors.Is(err, lifecycle.Unknown) {
+		// The script may have finished although its result was lost, so check the files instead of
+		// running it again (I9).
+		if differing, statErr := b.findDifferingPath(ctx, wanted); statErr == nil && differing == "" {
+			return nil
+		}
+	}
+	return err
+}
+
+// verifyRestore returns an error if a restored file differs from the backup.
+func (b Backup) verifyRestore(ctx context.Context, saved backup.Manifest, keep []string) error {
+	wanted, err := b.selectEntries(ctx, saved, keep)
+	if err != nil {
+		return err
+	}
+	differing, err := b.findDifferingPath(ctx, wanted)
+	if err != nil {
+		return err
+	}
+	if differing != "" {
+		return lifecycle.Internal.Errorf("after the restore, %s differs from the backup; check the node's file system",
+			differing)
+	}
+	return nil
 }
 
 // backUpFilesToOverwrite backs up the changed files that a restore of m would replace (I18). It
@@ -306,11 +343,11 @@ func (b Backup) backUpFilesToOverwrite(ctx context.Context, m backup.Manifest) e
 		return nil
 	}
 
-	now, err := b.statEntries(ctx, m, unsaved)
+	onNode, err := b.statEntries(ctx, m, unsaved)
 	if err != nil {
 		return err
 	}
-	unsaved = slices.DeleteFunc(unsaved, func(name string) bool { return !now[name].isFile() })
+	unsaved = slices.DeleteFunc(unsaved, func(name string) bool { return !onNode[name].isFile() })
 	if len(unsaved) == 0 {
 		return nil
 	}
@@ -319,10 +356,12 @@ func (b Backup) backUpFilesToOverwrite(ctx context.Context, m backup.Manifest) e
 	if err != nil {
 		return err
 	}
-	b.Info.Run, b.Record.Source = b.Info.Run+".replaced", b.Source
-	b.Prefix = backup.Prefix(b.Machine.Node.Name, NextBackupTime(all, b.Info.Created), b.Info.Run)
-	lifecycle.SetStepMessage(ctx, "the replaced files are in "+b.Prefix)
-	return b.createAndVerify(ctx, unsaved)
+	extra := b
+	extra.Info.Run += ".replaced"
+	extra.Record.Source = b.Source
+	extra.Prefix = backup.Prefix(b.Machine.Node.Name, NextBackupTime(all, b.Info.Created), extra.Info.Run)
+	lifecycle.SetStepMessage(ctx, "the replaced files are in "+extra.Prefix)
+	return extra.createAndVerify(ctx, unsaved)
 }
 
 // topLevelManifestPaths returns the manifest entries whose parent is not in the manifest.
@@ -354,7 +393,7 @@ func (b Backup) MarkRebuildCompleteStep() lifecycle.Step {
 			if err != nil {
 				return err
 			}
-			return b.markRestoreStageOnNode(ctx, id, Restored)
+			return b.markRestoreStageOnNode(ctx, id, Restored, b.Source)
 		},
 	}
 }
@@ -379,9 +418,10 @@ func (b Backup) checkMayRestore(ctx context.Context) error {
 // short interruption, changes are attributed to the configuration service, as in an uninterrupted
 // run.
 func (b Backup) checkUnchangedSinceInstall(ctx context.Context) error {
-	now, _ := lifecycle.ExecutionFrom(ctx)
-	saved := journal.LastRecord(ctx, stepid.Backup).Time
-	if !now.Resumed || saved.IsZero() || time.Since(saved) < 2*step.BootTimeout || !b.RestoresFromArchive() {
+	execution, _ := lifecycle.ExecutionFrom(ctx)
+	backedUpAt := journal.LastRecord(ctx, stepid.Backup).Time
+	isResumedLate := execution.Resumed && !backedUpAt.IsZero() && time.Since(backedUpAt) >= 2*step.BootTimeout
+	if !isResumedLate || !b.RestoresFromArchive() {
 		return nil
 	}
 
@@ -401,111 +441,11 @@ func (b Backup) checkUnchangedSinceInstall(ctx context.Context) error {
 	return nil
 }
 
-// fileStat is the output of checksums.sh for a path.
-type fileStat struct {
-	modeAndOwner string // MODE:UID:GID, with the mode in hexadecimal
-	sum          string // checksum of the content, or of the target of a symbolic link
-}
-
-// isDir reports whether the path is a directory. The mode's first digit is the type; see inode(7).
-func (f fileStat) isDir() bool { return strings.HasPrefix(f.modeAndOwner, "4") }
-
-func (f fileStat) isFile() bool { return strings.HasPrefix(f.modeAndOwner, "8") }
-
-// manifestPaths returns the paths of all entries of a manifest.
-func manifestPaths(m backup.Manifest) []string {
-	var all []string
-	for _, e := range m.Entries {
-		all = append(all, e.Path)
-	}
-	return all
-}
-
-// statPaths reads the state of these paths on the node. Missing paths are left out.
-func (b Backup) statPaths(ctx context.Context, paths []string) (map[string]fileStat, error) {
-	return b.statEntries(ctx, backup.Manifest{}, paths)
-}
-
-// statBatch is the number of paths per run of checksums.sh. Even with the longest paths, one batch
-// stays within the output limit, so a backup of any size can be restored.
-const statBatch = 20_000
-
-// statEntries is like statPaths, with a timeout that allows for files as large as those in m.
-func (b Backup) statEntries(ctx context.Context, m backup.Manifest, paths []string) (map[string]fileStat, error) {
-	all := map[string]fileStat{}
-	for batch := range slices.Chunk(paths, statBatch) {
-		cmd := machine.ScriptCommand("ncn.checksums", machine.PrefixWithCount(batch)...)
-		listing, err := b.examineFiles(ctx, stallTimeout(m), cmd)
-		if err != nil {
-			return nil, err
-		}
-		if err := addStats(all, batch, listing); err != nil {
-			return nil, err
-		}
-	}
-	return all, nil
-}
-
-// addStats parses the output of checksums.sh into all. It copies only the requested entries, so
-// that a node cannot exhaust the controller's memory over many batches.
-func addStats(all map[string]fileStat, paths []string, listing string) error {
-	const maxStatLength = 128 // a mode, two IDs and a SHA-256 sum
-	isRequested := map[string]bool{}
-	for _, name := range paths {
-		isRequested[name] = true
-	}
-
-	for line := range strings.Lines(listing) {
-		what, rest, _ := strings.Cut(strings.TrimSuffix(line, "\n"), " ")
-		sum, name, _ := strings.Cut(rest, " ")
-		if what == "absent" || !isRequested[name] {
-			continue
-		}
-		if len(what)+len(sum) > maxStatLength {
-			return lifecycle.Precondition.Errorf("the checksum of /%s is malformed; check sha256sum on the node", name)
-		}
-		all[strings.Clone(name)] = fileStat{strings.Clone(what), strings.Clone(sum)}
-	}
-	return nil
-}
-
-// firstPathDifferingFromManifest returns the first path that differs from the manifest, or "".
-func firstPathDifferingFromManifest(m backup.Manifest, now map[string]fileStat) string {
-	expected := expectedStats(m)
-	for _, e := range m.Entries {
-		if now[e.Path] != expected[e.Path] {
-			return e.Path
-		}
-	}
-	return ""
-}
-
-// expectedStats returns what checksums.sh prints for the restored entries of a manifest.
-func expectedStats(m backup.Manifest) map[string]fileStat {
-	expected := map[string]fileStat{}
-	for _, e := range m.Entries {
-		what := func(kind uint32) string { return fmt.Sprintf("%x:%d:%d", kind|uint32(e.Mode), e.UID, e.GID) }
-		switch e.Type { // the type is the first digit of the mode; see inode(7)
-		case backup.File:
-			expected[e.Path] = fileStat{what(0x8000), e.SHA256}
-		case backup.Dir:
-			expected[e.Path] = fileStat{what(0x4000), "-"}
-		case backup.FIFO:
-			expected[e.Path] = fileStat{what(0x1000), "-"}
-		case backup.Symlink:
-			expected[e.Path] = fileStat{what(0xa000), fmt.Sprintf("%x", sha256.Sum256([]byte(e.Link)))}
-		case backup.Hardlink:
-			expected[e.Path] = expected[e.Link]
-		}
-	}
-	return expected
-}
-
 // checkNoDirectoryConflict returns an error if the node has a directory where the backup has a file
 // or a link, because the directory's content would be lost.
-func (b Backup) checkNoDirectoryConflict(m backup.Manifest, had map[string]fileStat) error {
+func (b Backup) checkNoDirectoryConflict(m backup.Manifest, onNode map[string]fileStat) error {
 	for _, e := range m.Entries {
-		if e.Type != backup.Dir && had[e.Path].isDir() {
+		if e.Type != backup.Dir && onNode[e.Path].isDir() {
 			return lifecycle.Precondition.Errorf(
 				"nothing was changed: /%s is a directory, but the backup has a %s there; move the directory away, "+
 					"and restore again", e.Path, e.Type)
@@ -515,10 +455,10 @@ func (b Backup) checkNoDirectoryConflict(m backup.Manifest, had map[string]fileS
 }
 
 // summarizeRestoreChanges describes how many files a restore adds and replaces.
-func summarizeRestoreChanges(m backup.Manifest, had map[string]fileStat) string {
+func summarizeRestoreChanges(m backup.Manifest, onNode map[string]fileStat) string {
 	var added, replaced, same int
 	for _, e := range m.Entries {
-		switch old, existed := had[e.Path]; {
+		switch old, existed := onNode[e.Path]; {
 		case e.Type != backup.File:
 		case !existed:
 			added++
@@ -531,8 +471,8 @@ func summarizeRestoreChanges(m backup.Manifest, had map[string]fileStat) string 
 	return fmt.Sprintf("added: %d, replaced: %d, the same: %d", added, replaced, same)
 }
 
-func restoreCommand(args []string, tar io.Reader) lifecycle.Command {
+func restoreCommand(args []string, archive io.Reader) lifecycle.Command {
 	cmd := machine.ScriptCommand("ncn.restore", args...)
-	cmd.Stdin = tar
+	cmd.Stdin = archive
 	return cmd
 }

@@ -101,6 +101,7 @@ func (b Backup) ReadBack(ctx context.Context, prefix string) (m backup.Manifest,
 	if err != nil {
 		return m, err
 	}
+
 	cache, inRun := ctx.Value(runenv.CacheKey{}).(*sync.Map)
 	if !inRun {
 		cache = new(sync.Map)
@@ -115,10 +116,11 @@ func (b Backup) ReadBack(ctx context.Context, prefix string) (m backup.Manifest,
 		m, err = backup.Verify(ctx, b.Store, prefix, b.Options...)
 		return err
 	})
-	if err == nil {
-		cache.Store(verifiedKey(prefix), verifiedBackup{m, objects})
+	if err != nil {
+		return m, err
 	}
-	return m, err
+	cache.Store(verifiedKey(prefix), verifiedBackup{m, objects})
+	return m, nil
 }
 
 func isSameObject(a, b backup.Object) bool {

@@ -34,18 +34,18 @@ func (b Backup) unpackOnNode(ctx context.Context, files io.Reader, m backup.Mani
 	if err != nil {
 		return err
 	}
-	u := newUnpackPlan(m, onNode, nameAsideDirs(ctx, b.listReplacedDirs(m)))
+	plan := newUnpackPlan(m, onNode, nameAsideDirs(ctx, b.listReplacedDirs(m)))
 
-	r, sent := io.Pipe()
+	r, w := io.Pipe()
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		sent.CloseWithError(guard.Call("packing the archive", func() error {
-			return u.writeArchive(sent, fence.ReaderWithLeaseCheck(ctx, files))
+		w.CloseWithError(guard.Call("packing the archive", func() error {
+			return plan.writeArchive(w, fence.ReaderWithLeaseCheck(ctx, files))
 		}))
 	})
 	defer wg.Wait()
 	defer func() { _ = r.Close() }()
-	_, err = b.Machine.Run(ctx, restoreCommand(u.scriptArgs(), withProgress(ctx, r)))
+	_, err = b.Machine.Run(ctx, restoreCommand(plan.scriptArgs(), withProgress(ctx, r)))
 	return err
 }
 
@@ -103,29 +103,19 @@ type unpackPlan struct {
 // directory in asideNames, once the existing one has been given that name.
 func newUnpackPlan(m backup.Manifest, onNode map[string]fileStat, asideNames map[string]string) *unpackPlan {
 	u := &unpackPlan{name: unpackName + rand.Text(), existingDirs: []string{"."}, at: map[string]string{}}
-	exists := map[string]bool{".": true}
-	unlisted := map[string]bool{}
-	dirs := manifestDirsAndParents(m)
-	slices.Sort(dirs) // parents sort before their children
-	for _, dir := range dirs {
-		name, isParent := strings.CutSuffix(dir, "/.")
-		unlisted[name] = isParent
-		if onNode[dir].isDir() && exists[path.Dir(name)] && asideNames[name] == "" {
-			exists[name] = true
-			u.existingDirs = append(u.existingDirs, name)
-		}
-	}
+	exists, unlisted := u.findExistingDirs(m, onNode, asideNames)
 
-	var moves, last []string
-	done := map[string]bool{}
+	var moves, finalSteps []string
+	isMoved := map[string]bool{}
 	for _, e := range m.Entries {
 		if exists[e.Path] {
 			narrow, rest := chmodAndChownSteps(e, onNode[e.Path])
-			u.steps, last = append(u.steps, narrow...), append(last, rest...)
+			u.steps = append(u.steps, narrow...)
+			finalSteps = append(finalSteps, rest...)
 			continue
 		}
 
-		top := e.Path
+		top := e.Path // the outermost path that is missing, and is moved as a whole
 		for !exists[path.Dir(top)] {
 			top = path.Dir(top)
 		}
@@ -136,10 +126,10 @@ func newUnpackPlan(m backup.Manifest, onNode map[string]fileStat, asideNames map
 			u.newParents = append(u.newParents, place(dir))
 		}
 
-		if done[top] {
+		if isMoved[top] {
 			continue
 		}
-		done[top] = true
+		isMoved[top] = true
 		u.unpackDirs = append(u.unpackDirs, parent)
 		switch old, isInTheWay := onNode[top]; {
 		case old.isDir() && asideNames[top] != "":
@@ -153,9 +143,10 @@ func newUnpackPlan(m backup.Manifest, onNode map[string]fileStat, asideNames map
 	// Relabel the directories, because an interrupted restore may have created them without their
 	// SELinux labels.
 	for _, dir := range u.existingDirs[1:] {
-		last = append(last, "label", "/"+dir)
+		finalSteps = append(finalSteps, "label", "/"+dir)
 	}
-	u.steps = slices.Concat(u.steps, moves, last)
+	u.steps = slices.Concat(u.steps, moves, finalSteps)
+
 	if len(u.unpackDirs) == 0 { // the list of steps needs a directory too
 		u.unpackDirs = []string{u.existingDirs[len(u.existingDirs)-1]}
 	}
@@ -166,6 +157,26 @@ func newUnpackPlan(m backup.Manifest, onNode map[string]fileStat, asideNames map
 	return u
 }
 
+// findExistingDirs adds the directories that stay in place to u.existingDirs, and returns them as a
+// set. unlisted is the set of parent directories that have no entry in the manifest.
+func (u *unpackPlan) findExistingDirs(
+	m backup.Manifest, onNode map[string]fileStat, asideNames map[string]string,
+) (exists, unlisted map[string]bool) {
+	exists = map[string]bool{".": true}
+	unlisted = map[string]bool{}
+	dirs := manifestDirsAndParents(m)
+	slices.Sort(dirs) // parents sort before their children
+	for _, dir := range dirs {
+		name, isParent := strings.CutSuffix(dir, "/.")
+		unlisted[name] = isParent
+		if onNode[dir].isDir() && exists[path.Dir(name)] && asideNames[name] == "" {
+			exists[name] = true
+			u.existingDirs = append(u.existingDirs, name)
+		}
+	}
+	return exists, unlisted
+}
+
 // chmodAndChownSteps returns the steps that set a directory's mode and owner. The steps in narrow
 // only remove permissions, and run before files are moved in, so that the directory is never more
 // permissive than it was before or will be afterwards.
@@ -173,6 +184,7 @@ func chmodAndChownSteps(e backup.Entry, has fileStat) (narrow, rest []string) {
 	var mode, uid, gid int
 	_, _ = fmt.Sscanf(has.modeAndOwner, "%x:%d:%d", &mode, &uid, &gid)
 	mode &= 0o7777
+
 	// The mode needs five digits. With fewer, GNU chmod keeps the set-group-ID bit.
 	chmod := func(to int) []string {
 		if to == mode {
@@ -181,6 +193,7 @@ func chmodAndChownSteps(e backup.Entry, has fileStat) (narrow, rest []string) {
 		mode = to
 		return []string{fmt.Sprintf("mode %05o", to), "/" + e.Path}
 	}
+
 	narrow = chmod(mode & int(e.Mode))
 	if uid != e.UID || gid != e.GID {
 		rest = append(rest, fmt.Sprintf("owner %d:%d", e.UID, e.GID), "/"+e.Path)
@@ -204,15 +217,16 @@ func (u *unpackPlan) writeArchive(w io.Writer, r io.Reader) error {
 			return err
 		}
 	}
+
 	for {
 		h, err := in.Next()
 		if errors.Is(err, io.EOF) {
 			break
 		}
-		if err == nil {
-			err = u.writeEntry(out, h, in)
-		}
 		if err != nil {
+			return err
+		}
+		if err := u.writeEntry(out, h, in); err != nil {
 			return err
 		}
 	}
