@@ -146,8 +146,7 @@ func (b BMC) CheckOff(ctx context.Context) error {
 func (b BMC) VerifyBelongsToNode(
 	ctx context.Context, inventory lifecycle.Inventory, known string,
 ) (isSameBoard bool, err error) {
-	node := b.Machine.Node
-	all, err := b.listPeers(ctx, inventory)
+	peers, err := b.listPeers(ctx, inventory)
 	if err != nil {
 		return false, err
 	}
@@ -155,7 +154,7 @@ func (b BMC) VerifyBelongsToNode(
 	if err != nil {
 		return false, err
 	}
-	if err := b.checkNotShared(ctx, all, uuid); err != nil {
+	if err := b.checkNotShared(ctx, peers, uuid); err != nil {
 		return false, err
 	}
 	if uuid != "" && power.SameUUID(uuid, known) {
@@ -169,7 +168,13 @@ func (b BMC) VerifyBelongsToNode(
 	if off { // a machine that is off cannot be another node in service
 		return false, nil
 	}
+	return false, b.checkBelongsToNoPeer(ctx, peers, uuid)
+}
 
+// checkBelongsToNoPeer returns an error unless every peer responds with a UUID other than uuid,
+// which is the one that the BMC reports.
+func (b BMC) checkBelongsToNoPeer(ctx context.Context, peers []lifecycle.Node, uuid string) error {
+	node := b.Machine.Node
 	unverified := func(why string) error {
 		refusal := lifecycle.Precondition.Errorf(
 			"the machine of the BMC at %s is on, and may be another node, because %s; check its console, "+
@@ -177,22 +182,23 @@ func (b BMC) VerifyBelongsToNode(
 		return lifecycle.WrapOption(refusal, "OpPowerOff")
 	}
 	if uuid == "" {
-		return false, unverified("the BMC reports no UUID")
+		return unverified("the BMC reports no UUID")
 	}
-	for _, other := range all {
+
+	for _, other := range peers {
 		id, err := b.Machine.Peer(other).Inspect(ctx)
 		if step.IsRunnerFailure(err) {
-			return false, err
+			return err
 		}
 		if err != nil {
-			return false, cmp.Or(ctx.Err(), unverified("its UUID is unknown, and "+other.Name+" is unreachable"))
+			return cmp.Or(ctx.Err(), unverified("its UUID is unknown, and "+other.Name+" is unreachable"))
 		}
 		if power.SameUUID(uuid, id.UUID) {
-			return false, lifecycle.Precondition.Errorf("the BMC at %s belongs to %s; correct the BMC's address",
+			return lifecycle.Precondition.Errorf("the BMC at %s belongs to %s; correct the BMC's address",
 				node.BMC, other.Name)
 		}
 	}
-	return false, nil
+	return nil
 }
 
 // IdentifyUnreachableNodeStep checks that the node is still unreachable and repeats

@@ -110,6 +110,7 @@ func (r *Restart) inspectWithNewKey(ctx context.Context, cmd lifecycle.Command) 
 		cmd = r.Machine.InspectCommand()
 		cmd.HostKeys = []string{seen.HostKey}
 	}
+
 	id, err := r.Machine.ReadIdentityWithCommand(ctx, cmd)
 	if r.HostKey.Source == HostKeyFirstBoot && errors.Is(err, lifecycle.Denied) { // cloud-init replaces the key
 		err = lifecycle.Unavailable.Errorf("the host key has just changed")
@@ -143,6 +144,7 @@ func (r *Restart) storeHostKey(ctx context.Context, id machine.Identity) error {
 	if r.expectedUUID() == "" {
 		remark += "; the DMI UUID was not compared, because the board is new, or no backup names it"
 	}
+
 	if id.NewKey {
 		if err := KeepHostKey(ctx, r.Machine, id.HostKey); err != nil {
 			return err

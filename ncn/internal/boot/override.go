@@ -24,7 +24,7 @@ func (b BMC) needsOverride(device power.Device) bool { return device != power.PX
 // error if the BMC would not let the node boot from b.Device.
 func (b BMC) ReadOverride(ctx context.Context) (power.Boot, error) {
 	device := b.Device
-	kept, err := b.Power.BootOverride(ctx, b.Address())
+	current, err := b.Power.BootOverride(ctx, b.Address())
 	isUnsupported := lifecycle.KindOf(err) == lifecycle.Invalid
 	switch {
 	case isUnsupported && !b.needsOverride(device):
@@ -34,13 +34,15 @@ func (b BMC) ReadOverride(ctx context.Context) (power.Boot, error) {
 		return power.Boot{}, lifecycle.WrapOption(err, "Site.NetworkFirst")
 	case err != nil:
 		return power.Boot{}, fmt.Errorf(unusableBMC, err)
-	case kept.Device == power.DeviceNone:
+	case current.Device == power.DeviceNone:
 		return power.Boot{}, nil
-	case kept.Device != device && !b.needsOverride(device):
+	case current.Device != device && !b.needsOverride(device):
 		return power.Boot{}, lifecycle.Precondition.Errorf(
-			"the BMC has the boot override %q, so the node would not try the network first; clear the override", kept)
+			"the BMC has the boot override %q, so the node would not try the network first; clear the override",
+			current,
+		)
 	}
-	return kept, nil
+	return current, nil
 }
 
 // setOneTimeBootDevice sets the device for the next boot. It tolerates a BMC that makes the
@@ -63,12 +65,12 @@ func (b BMC) isSetToBootFromNetwork(ctx context.Context) (bool, error) {
 	if b.NetworkFirst {
 		return true, nil
 	}
-	kept, err := b.Power.BootOverride(ctx, b.Address())
+	current, err := b.Power.BootOverride(ctx, b.Address())
 	if err != nil {
 		return false, err
 	}
-	want := power.Boot{Device: power.PXE, EFI: !b.LegacyBoot, Persistent: kept.Persistent}
-	return kept.Matches(want), nil
+	want := power.Boot{Device: power.PXE, EFI: !b.LegacyBoot, Persistent: current.Persistent}
+	return current.Matches(want), nil
 }
 
 // restoreOverride writes back an override that was read earlier, even if ctx is done. If the BMC
@@ -76,14 +78,17 @@ func (b BMC) isSetToBootFromNetwork(ctx context.Context) (bool, error) {
 func (b BMC) restoreOverride(ctx context.Context, earlier power.Boot) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), restoreTimeout)
 	defer cancel()
+
 	earlier.Device = cmp.Or(earlier.Device, power.DeviceNone)
 	if earlier.FirmwareUnknown {
-		earlier.EFI, earlier.FirmwareUnknown = !b.LegacyBoot, false
+		earlier.EFI = !b.LegacyBoot
+		earlier.FirmwareUnknown = false
 	}
 	err := power.SetBoot(ctx, b.Power, b.Address(), earlier, b.powerOptions(ctx)...)
 	if err == nil {
 		return nil
 	}
+
 	if earlier.Device != power.DeviceNone && errors.Is(err, lifecycle.Invalid) {
 		err = errors.Join(err, power.SetBoot(ctx, b.Power, b.Address(), power.Boot{Device: power.DeviceNone}))
 	}
@@ -152,8 +157,8 @@ func (b BMC) ClearBootOverrideStep() lifecycle.Step {
 			if !b.mayHaveLeftOverride(ctx) {
 				return true, nil
 			}
-			kept, err := b.Power.BootOverride(ctx, b.Address())
-			return err == nil && !b.needsRestore(ctx, kept), nil // Do reports the error
+			current, err := b.Power.BootOverride(ctx, b.Address())
+			return err == nil && !b.needsRestore(ctx, current), nil // Do reports the error
 		},
 		Do: b.undoOverrides,
 	}
@@ -164,11 +169,11 @@ func (b BMC) ClearBootOverrideStep() lifecycle.Step {
 // original error is the one to report.
 func (b BMC) undoOverrides(ctx context.Context) error {
 	hasBooted := b.hasBooted(ctx)
-	kept, err := b.Power.BootOverride(ctx, b.Address())
+	current, err := b.Power.BootOverride(ctx, b.Address())
 	if hasBooted && lifecycle.KindOf(err).Temporary() {
 		err = lifecycle.Wait(ctx, "the BMC to report its boot override", b.Machine.PollInterval(), restoreTimeout,
 			func(ctx context.Context) (_ bool, _ string, err error) {
-				kept, err = b.Power.BootOverride(ctx, b.Address())
+				current, err = b.Power.BootOverride(ctx, b.Address())
 				return err == nil, "", err
 			})
 	}
@@ -179,18 +184,19 @@ func (b BMC) undoOverrides(ctx context.Context) error {
 		lifecycle.SetStepMessage(ctx, "the node may boot from the network once: "+err.Error())
 		return nil
 	}
-	if !b.needsRestore(ctx, kept) {
+	if !b.needsRestore(ctx, current) {
 		return nil
 	}
 
 	isDown := step.MayHaveActed(ctx, stepid.Wipe) || step.MayHaveActed(ctx, stepid.PowerOff)
-	alwaysBootsFromNetwork := kept.Persistent && kept.Device == power.PXE
-	if isDown && !hasBooted && kept.Device != power.DeviceNone && !alwaysBootsFromNetwork {
-		lifecycle.SetStepMessage(ctx, fmt.Sprintf("the BMC keeps %q, because the node has not booted yet", kept))
+	alwaysBootsFromNetwork := current.Persistent && current.Device == power.PXE
+	if isDown && !hasBooted && current.Device != power.DeviceNone && !alwaysBootsFromNetwork {
+		lifecycle.SetStepMessage(ctx, fmt.Sprintf("the BMC keeps %q, because the node has not booted yet", current))
 		return nil
 	}
+
 	err = b.restoreOverride(ctx, b.Earlier)
-	if err != nil && !kept.Persistent && !hasBooted { // the run has failed anyway
+	if err != nil && !current.Persistent && !hasBooted { // the run has failed anyway
 		lifecycle.SetStepMessage(ctx, "the node may boot from the network once: "+err.Error())
 		return nil
 	}
@@ -208,9 +214,9 @@ func (b BMC) mayHaveLeftOverride(ctx context.Context) bool {
 
 // needsRestore reports whether this run has caused the BMC's override to differ from the earlier
 // one.
-func (b BMC) needsRestore(ctx context.Context, kept power.Boot) bool {
-	if kept.Device != power.DeviceNone {
-		return kept.Device == b.Device && !kept.Matches(b.Earlier)
+func (b BMC) needsRestore(ctx context.Context, current power.Boot) bool {
+	if current.Device != power.DeviceNone {
+		return current.Device == b.Device && !current.Matches(b.Earlier)
 	}
 	if b.Earlier.Device == "" {
 		return false

@@ -135,14 +135,18 @@ func (r *Restart) shutDownByCommand(ctx context.Context) error {
 	if errors.Is(err, lifecycle.Unavailable) {
 		return ctx.Err()
 	}
-	if err == nil {
-		if err := r.BMC.checkMaySwitch(ctx); err != nil {
-			return err
-		}
-		err = r.endBoot(ctx, "ncn.poweroff", id.Boot)
+	fail := func(err error) error {
+		return fmt.Errorf("neither the BMC nor a command can shut the node down, and its power was not cut: %w", err)
 	}
 	if err != nil {
-		return fmt.Errorf("neither the BMC nor a command can shut the node down, and its power was not cut: %w", err)
+		return fail(err)
+	}
+
+	if err := r.BMC.checkMaySwitch(ctx); err != nil {
+		return err
+	}
+	if err := r.endBoot(ctx, "ncn.poweroff", id.Boot); err != nil {
+		return fail(err)
 	}
 	return nil
 }
@@ -193,8 +197,10 @@ func (r *Restart) CutPowerStep(before ...step.Check) lifecycle.Step {
 func (r *Restart) turnOff(ctx context.Context, opts ...power.Option) error {
 	bmc := r.BMC.Address()
 	if id, err := r.Machine.Inspect(ctx); err == nil && id.XName == r.Machine.Node.XName {
-		r.seen.uuid, r.seen.boot = id.UUID, id.Boot
+		r.seen.uuid = id.UUID
+		r.seen.boot = id.Boot
 	}
+
 	opts = append(append(r.BMC.powerOptions(ctx), power.WithSettleTime(r.SettleTime)), opts...)
 	for range 3 { // a BMC may report off too early
 		if err := power.TurnOff(ctx, cancelableController{r.BMC.Power}, bmc, opts...); err != nil {
@@ -208,6 +214,7 @@ func (r *Restart) turnOff(ctx context.Context, opts ...power.Option) error {
 			return nil
 		}
 	}
+
 	err := lifecycle.Precondition.Errorf(
 		"the BMC at %s belongs to another machine, which was turned off and is turned on again: the BMC reports off, "+
 			"but the node still responds; correct the BMC's address", bmc.Host)
@@ -258,6 +265,7 @@ func (r *Restart) PowerOnForNetbootStep(before step.Check) lifecycle.Step {
 	s := r.PowerOnStep(before)
 	s.Disrupts = true // the boot may erase a node that was already off
 	s.Do = func(ctx context.Context) error {
+		// If the override cannot be read, it is set again.
 		if isSet, _ := r.BMC.isSetToBootFromNetwork(ctx); !isSet {
 			if err := r.BMC.setOneTimeBootDevice(ctx, power.PXE); err != nil {
 				return err
@@ -333,9 +341,9 @@ func (c loggingController) Do(ctx context.Context, bmc power.BMC, a power.Action
 // WasPowerOnDenied reports whether the "power-on" step failed without any effect. It returns false
 // for a resumed run, because an earlier owner may have sent a command.
 func (r *Restart) WasPowerOnDenied(ctx context.Context) bool {
-	e, _ := lifecycle.ExecutionFrom(ctx)
+	execution, _ := lifecycle.ExecutionFrom(ctx)
 	wereAllDenied := r.powerOn.sent > 0 && r.powerOn.denied == r.powerOn.sent
-	return !e.Resumed && wereAllDenied && step.AnyFailed(ctx, stepid.PowerOn)
+	return !execution.Resumed && wereAllDenied && step.AnyFailed(ctx, stepid.PowerOn)
 }
 
 // RebootCommandSteps returns the steps that restart a node without a BMC. The command carries the

@@ -45,12 +45,16 @@ func (b BMC) ReadWiring(ctx context.Context, inventory lifecycle.Inventory, know
 	if err != nil {
 		return Unverified, err
 	}
+
 	uuid, readErr := b.readUUID(ctx)
 	wiring, err := b.classifyWiring(ctx, nodes, uuid, known)
-	if err == nil && readErr != nil && wiring != Outlet {
+	if err != nil {
+		return wiring, err
+	}
+	if readErr != nil && wiring != Outlet {
 		return Unread, readErr
 	}
-	return wiring, err
+	return wiring, nil
 }
 
 func (b BMC) classifyWiring(ctx context.Context, nodes wiredNodes, uuid, known string) (Wiring, error) {
@@ -62,9 +66,10 @@ func (b BMC) classifyWiring(ctx context.Context, nodes wiredNodes, uuid, known s
 		return Verified, nil
 	case uuid == "":
 		return b.detectOutlet(ctx)
-	case b.Machine.UUID == "": // see VerifyBelongsToNode
+	case b.Machine.UUID == "": // VerifyBelongsToNode checks the BMC of an unreachable node
 		return Unverified, nil
 	}
+
 	peers := b.omitSelf(nodes.all)
 	for i, response := range b.inspectAll(ctx, peers) {
 		if response.err == nil && power.SameUUID(uuid, response.id.UUID) {
@@ -123,7 +128,7 @@ func (b BMC) checkNotShared(ctx context.Context, peers []lifecycle.Node, uuid st
 		if peer.BMC != b.Machine.Node.BMC {
 			continue
 		}
-		other, _ := BMC{Power: b.Power, Machine: b.Machine.Peer(peer)}.readUUID(ctx)
+		other, _ := BMC{Power: b.Power, Machine: b.Machine.Peer(peer)}.readUUID(ctx) // an unknown UUID is refused
 		if uuid == "" || other == "" || power.SameUUID(uuid, other) {
 			return lifecycle.Precondition.Errorf("%s has the same BMC address, %q; correct the inventory",
 				peer.Name, peer.BMC)
