@@ -28,6 +28,7 @@ const (
 	statusScript = "ncn.ceph-status"
 	groupsScript = "ncn.ceph-groups"
 	startsScript = "ncn.ceph-starts"
+	imagesScript = "ncn.ceph-images"
 )
 
 func (c Client) runOnOtherStorageNode(ctx context.Context, host, script string, args ...string) (string, error) {
@@ -49,7 +50,8 @@ func (c Client) runOnOtherStorageNode(ctx context.Context, host, script string, 
 			return machine.Machine{Node: n, Exec: c.Exec}.Run(ctx, machine.ScriptCommand(script, args...))
 		}
 		var out lifecycle.Result
-		if script == statusScript || script == groupsScript || script == startsScript || script == "ncn.ceph-images" {
+		isQuery := script == statusScript || script == groupsScript || script == startsScript || script == imagesScript
+		if isQuery {
 			out, err = machine.QueryWithTimeout(ctx, run)
 		} else {
 			out, err = run(ctx)

@@ -67,16 +67,16 @@ func (d OSDDestroyer) CheckSafeToDestroy(ctx context.Context) error {
 // checkLostOSDsNotNeeded is CheckSafeToDestroy for OSDs whose data cannot be moved.
 func (d OSDDestroyer) checkLostOSDsNotNeeded(ctx context.Context) error {
 	node := d.Host.Machine.Node.Name
-	c, err := d.Host.Client.readOSDs(ctx, node)
+	cluster, err := d.Host.Client.readOSDs(ctx, node)
 	if err != nil {
 		return err
 	}
-	for _, osd := range c.osdsOfHost(node) {
+	for _, osd := range cluster.osdsOfHost(node) {
 		if !slices.Contains(d.Host.Destroyed.All, osd.ID) {
 			return lifecycle.Precondition.Errorf("osd.%d was added to the node after planning; make a new plan", osd.ID)
 		}
 	}
-	return d.Host.checkDataSurvives(ctx, c)
+	return d.Host.checkDataSurvives(ctx, cluster)
 }
 
 // DrainStep returns the step that makes Ceph move the OSDs' data to other nodes. If the data cannot
@@ -97,23 +97,29 @@ func (d OSDDestroyer) DrainStep() lifecycle.Step {
 		Summary:      "move the data of " + d.Host.Destroyed.String() + " to other nodes",
 		Help:         "Run ceph status and ceph osd df. The OSDs return to service when the run ends.",
 		Precondition: d.CheckNoUnplannedOSDs,
-		Do: func(ctx context.Context) error {
-			if err := d.Host.Client.markOrPurgeOSDs(ctx, d.Host.Machine.Node.Name, "out",
-				d.Host.Destroyed.All); err != nil {
-				return err
-			}
-
-			what := "Ceph to move the data of " + d.Host.Destroyed.String() + " to other nodes"
-			return lifecycle.Wait(ctx, what, 6*d.Host.Machine.PollInterval(), moveTimeout,
-				func(ctx context.Context) (bool, string, error) {
-					why, err := d.Host.Client.whyUnsafeToDestroy(ctx, d.Host.Machine.Node.Name, d.Host.Destroyed.All)
-					if err == nil && why != "" {
-						err = lifecycle.SafePoint(ctx)
-					}
-					return err == nil && why == "", why, err
-				})
-		},
+		Do:           d.moveData,
 	}
+}
+
+// moveData marks the OSDs out and waits until they are safe to destroy.
+func (d OSDDestroyer) moveData(ctx context.Context) error {
+	node := d.Host.Machine.Node.Name
+	if err := d.Host.Client.markOrPurgeOSDs(ctx, node, "out", d.Host.Destroyed.All); err != nil {
+		return err
+	}
+
+	what := "Ceph to move the data of " + d.Host.Destroyed.String() + " to other nodes"
+	return lifecycle.Wait(ctx, what, 6*d.Host.Machine.PollInterval(), moveTimeout,
+		func(ctx context.Context) (bool, string, error) {
+			why, err := d.Host.Client.whyUnsafeToDestroy(ctx, node, d.Host.Destroyed.All)
+			if err != nil {
+				return false, why, err
+			}
+			if why != "" {
+				return false, why, lifecycle.SafePoint(ctx)
+			}
+			return true, "", nil
+		})
 }
 
 // WasTurnedOffByRun is the Done function of the power-off step. It returns an error for a node that

@@ -2,7 +2,6 @@ package ceph
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
@@ -45,20 +44,16 @@ func (c Client) readPlacementGroups(ctx context.Context, host string) (placement
 			} `json:"pg_stats_sum"`
 		} `json:"pg_map"`
 	}
-	dec := json.NewDecoder(strings.NewReader(response))
-	if err = dec.Decode(&list); err == nil {
-		err = dec.Decode(&sums)
+	if err := decodeSequence(response, &list, &sums); err != nil {
+		return placementGroups{}, lifecycle.Precondition.Errorf("cannot parse the output of ceph pg dump: %w", err)
 	}
 
-	switch unfound := sums.Map.Groups.Sum.Unfound; {
-	case err != nil:
-		return placementGroups{}, lifecycle.Precondition.Errorf("cannot parse the output of ceph pg dump: %w", err)
-	case !list.IsReady || len(list.Groups) == 0 || unfound == nil:
+	unfound := sums.Map.Groups.Sum.Unfound
+	if !list.IsReady || len(list.Groups) == 0 || unfound == nil {
 		return placementGroups{}, lifecycle.Unavailable.Errorf(
 			"the Ceph manager has not reported on placement groups yet; see ceph pg dump")
-	default:
-		return placementGroups{list.Groups, *unfound}, nil
 	}
+	return placementGroups{list.Groups, *unfound}, nil
 }
 
 func (g placementGroup) is(state string) bool {
@@ -80,13 +75,13 @@ const minSurvivingHosts = 2
 
 // whyNeeded returns why Ceph may still need the node's OSDs, or "" if they are down and all data is
 // on other nodes.
-func (p placementGroups) whyNeeded(c cephOSDs, node string) string {
+func (p placementGroups) whyNeeded(cluster cephOSDs, node string) string {
 	hostOf := map[int]string{} // by ID, for running OSDs only
-	for _, host := range c.tree.Nodes {
+	for _, host := range cluster.tree.Nodes {
 		if host.Type != "host" {
 			continue
 		}
-		for _, osd := range c.osdsOfHost(host.Name) {
+		for _, osd := range cluster.osdsOfHost(host.Name) {
 			if host.Name == node && osd.Status != "down" && osd.Status != "destroyed" {
 				return fmt.Sprintf("osd.%d is not down", osd.ID)
 			}
@@ -136,12 +131,12 @@ func (p placementGroups) countDegraded() (n int) {
 
 // checkDataSurvives returns an error unless the node's OSDs are down and all data is on other
 // nodes.
-func (h Host) checkDataSurvives(ctx context.Context, c cephOSDs) error {
+func (h Host) checkDataSurvives(ctx context.Context, cluster cephOSDs) error {
 	groups, err := h.Client.readPlacementGroups(ctx, h.Machine.Node.Name)
 	if err != nil {
 		return err
 	}
-	if why := groups.whyNeeded(c, h.Machine.Node.Name); why != "" {
+	if why := groups.whyNeeded(cluster, h.Machine.Node.Name); why != "" {
 		return lifecycle.Precondition.Errorf("Ceph cannot move the data of the node's OSDs, and may still need "+
 			"them: %s; keep their disks, see ceph health detail, and try again once that is resolved", why)
 	}

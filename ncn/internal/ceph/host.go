@@ -31,10 +31,10 @@ type Host struct {
 func (h Host) SetNooutStep() lifecycle.Step {
 	node := h.Machine.Node.Name
 	return lifecycle.Step{
-		ID: stepid.CephNoOut, Effect: lifecycle.Idempotent, Summary: "set noout so that Ceph does not rebalance " +
-			"while " + node + " is down",
-		Help: "Check that the other storage nodes are reachable, and run ceph health detail.",
-		Do:   func(ctx context.Context) error { return h.Client.changeNoOut(ctx, node, "set") },
+		ID: stepid.CephNoOut, Effect: lifecycle.Idempotent,
+		Summary: "set noout so that Ceph does not rebalance while " + node + " is down",
+		Help:    "Check that the other storage nodes are reachable, and run ceph health detail.",
+		Do:      func(ctx context.Context) error { return h.Client.changeNoOut(ctx, node, "set") },
 	}
 }
 
@@ -117,24 +117,7 @@ func (h Host) RejoinClusterSteps() []lifecycle.Step {
 				return h.newStatusCheck(h.areDaemonsRunning)(ctx)
 			},
 			Precondition: h.Machine.CheckIdentity,
-			Do: func(ctx context.Context) error {
-				if err := h.pullImages(ctx); err != nil {
-					return err
-				}
-
-				key, err := h.Client.runOnOtherStorageNode(ctx, node, "ncn.ceph-key")
-				if err != nil {
-					return err
-				}
-				if err := h.Machine.RunScript(ctx, "ncn.authorize", strings.TrimSpace(key)); err != nil {
-					return err
-				}
-
-				if _, err = h.Client.runOnOtherStorageNode(ctx, node, "ncn.ceph-return", node); err != nil {
-					return err
-				}
-				return h.waitForStatus(ctx, "the monitor and OSDs of "+node+" to run", h.areDaemonsRunning)
-			},
+			Do:           h.deployDaemons,
 		},
 		h.clearNoOutStep(),
 	}
@@ -148,6 +131,28 @@ func (h Host) RejoinClusterSteps() []lifecycle.Step {
 		Help:    "Run ceph health detail.",
 		Do:      h.awaitHealthArchivingCrashes,
 	})
+}
+
+// deployDaemons authorizes cephadm on the node, adds the node to the cluster, and waits for its
+// daemons.
+func (h Host) deployDaemons(ctx context.Context) error {
+	node := h.Machine.Node.Name
+	if err := h.pullImages(ctx); err != nil {
+		return err
+	}
+
+	key, err := h.Client.runOnOtherStorageNode(ctx, node, "ncn.ceph-key")
+	if err != nil {
+		return err
+	}
+	if err := h.Machine.RunScript(ctx, "ncn.authorize", strings.TrimSpace(key)); err != nil {
+		return err
+	}
+
+	if _, err = h.Client.runOnOtherStorageNode(ctx, node, "ncn.ceph-return", node); err != nil {
+		return err
+	}
+	return h.waitForStatus(ctx, "the monitor and OSDs of "+node+" to run", h.areDaemonsRunning)
 }
 
 func (h Host) clearNoOutStep() lifecycle.Step {

@@ -15,7 +15,7 @@ func (h Host) pullImages(ctx context.Context) error {
 	if h.Registry == "" {
 		return nil
 	}
-	out, err := h.Client.runOnOtherStorageNode(ctx, h.Machine.Node.Name, "ncn.ceph-images")
+	out, err := h.Client.runOnOtherStorageNode(ctx, h.Machine.Node.Name, imagesScript)
 	if err != nil {
 		return err
 	}
@@ -37,10 +37,13 @@ func (h Host) awaitHealthArchivingCrashes(ctx context.Context) error {
 	return lifecycle.Wait(ctx, "Ceph to be healthy", 2*h.Machine.PollInterval(), h.Machine.Timeouts.ForServices(),
 		func(ctx context.Context) (bool, string, error) {
 			status, err := h.Client.HostStatus(ctx, node)
-			if err == nil && status.Crashed && !status.Healthy {
+			if err != nil {
+				return false, status.DescribeUnhealthy(), err
+			}
+			if status.Crashed && !status.Healthy {
 				lifecycle.SetStepMessage(ctx, "crash reports were archived; see ceph crash ls")
 				_, err = h.Client.runOnOtherStorageNode(ctx, node, "ncn.ceph-archive")
 			}
-			return err == nil && status.Healthy, status.DescribeUnhealthy(), err
+			return status.Healthy, status.DescribeUnhealthy(), err
 		})
 }

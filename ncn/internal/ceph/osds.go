@@ -37,20 +37,20 @@ func (o *OSDs) String() string { return "osd." + strings.Join(formatOSDIDs(o.All
 // OSDs can be destroyed without moving their data, provided that other nodes have all of it.
 func (h Host) FindOSDsToDestroy(ctx context.Context, disks []disk.Disk) (*OSDs, error) {
 	node := h.Machine.Node.Name
-	c, err := h.Client.readOSDs(ctx, node)
+	cluster, err := h.Client.readOSDs(ctx, node)
 	if err != nil {
 		return nil, err
 	}
 
 	var all []int
 	if h.Machine.WasReachable() {
-		if all, err = h.osdsOnDisks(ctx, disks, c.fsid); err != nil {
+		if all, err = h.osdsOnDisks(ctx, disks, cluster.fsid); err != nil {
 			return nil, err
 		}
 	}
 	wereErased := h.NeedsRestore && len(all) == 0
 	areLost := !h.Machine.WasReachable() || wereErased
-	for _, osd := range c.osdsOfHost(node) {
+	for _, osd := range cluster.osdsOfHost(node) {
 		// Include an OSD that is marked out, because its disk may already be erased or replaced.
 		if areLost || osd.Weight == 0 {
 			all = append(all, osd.ID)
@@ -59,17 +59,17 @@ func (h Host) FindOSDsToDestroy(ctx context.Context, disks []disk.Disk) (*OSDs, 
 	slices.Sort(all)
 	all = slices.Compact(all)
 
-	osds := &OSDs{FSID: c.fsid, All: all}
-	osds.In, err = c.listOSDsMarkedIn(node, all)
+	osds := &OSDs{FSID: cluster.fsid, All: all}
+	osds.In, err = cluster.listOSDsMarkedIn(node, all)
 	if err != nil {
 		return osds, err
 	}
 
-	cannotMove := c.checkOthersCanHoldData(node)
+	cannotMove := cluster.checkOthersCanHoldData(node)
 	switch {
 	case cannotMove != nil && areLost:
 		osds.ReducesRedundancy = true
-		return osds, h.checkDataSurvives(ctx, c)
+		return osds, h.checkDataSurvives(ctx, cluster)
 	case len(osds.In) > 0:
 		return osds, cannotMove
 	}
@@ -189,17 +189,24 @@ func (c Client) readOSDs(ctx context.Context, host string) (cephOSDs, error) {
 func parseCephOSDs(response string) (c cephOSDs, err error) {
 	fsid, lists, _ := strings.Cut(response, "\n")
 	c.fsid = strings.TrimSpace(fsid)
-	dec := json.NewDecoder(strings.NewReader(lists))
-	if err = dec.Decode(&c.tree); err == nil {
-		err = dec.Decode(&c.pools)
-	}
-	if err != nil {
+	if err := decodeSequence(lists, &c.tree, &c.pools); err != nil {
 		return c, lifecycle.Precondition.Errorf("the list of Ceph's OSDs cannot be read: %w", err)
 	}
 	if c.fsid == "" {
 		return c, lifecycle.Precondition.Errorf("the list of Ceph's OSDs cannot be read: the cluster ID is missing")
 	}
 	return c, nil
+}
+
+// decodeSequence decodes consecutive JSON values into the targets.
+func decodeSequence(text string, targets ...any) error {
+	dec := json.NewDecoder(strings.NewReader(text))
+	for _, target := range targets {
+		if err := dec.Decode(target); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (c cephOSDs) osdsOfHost(node string) []cephNode {
@@ -217,15 +224,16 @@ func (c cephOSDs) listOSDsMarkedIn(node string, osds []int) (in []int, err error
 			continue
 		}
 		for _, osd := range c.osdsOfHost(host.Name) {
-			here, planned := host.Name == node, slices.Contains(osds, osd.ID)
+			isOnNode := host.Name == node
+			isPlanned := slices.Contains(osds, osd.ID)
 			switch {
-			case here && !planned:
+			case isOnNode && !isPlanned:
 				return nil, lifecycle.Precondition.Errorf("Ceph lists osd.%d on the node, but none of its disks has "+
 					"that OSD; purge the OSD if its disk is gone", osd.ID)
-			case !here && planned:
+			case !isOnNode && isPlanned:
 				return nil, lifecycle.Precondition.Errorf("the node has the disk of osd.%d, which Ceph lists on %s; "+
 					"correct its location (ceph osd crush)", osd.ID, host.Name)
-			case here && osd.Weight > 0:
+			case isOnNode && osd.Weight > 0:
 				in = append(in, osd.ID)
 			}
 		}
@@ -239,7 +247,11 @@ const nearFullRatio = 0.85
 
 // checkOthersCanHoldData returns an error if the other nodes cannot take over the node's data.
 func (c cephOSDs) checkOthersCanHoldData(node string) error {
-	hosts, size, used := 0, int64(0), int64(0) // hosts and size exclude the node; size and used are in KiB
+	var (
+		hosts int   // other nodes that can take data
+		size  int64 // their capacity, in KiB
+		used  int64 // the data on all nodes, in KiB
+	)
 	for _, host := range c.tree.Nodes {
 		if host.Type != "host" {
 			continue
