@@ -19,7 +19,7 @@ func NewContents(devices []Device, pending []Mount) Contents {
 func (c Contents) KeptMounts(erased []string) (data, state []Mount) {
 	for _, m := range c.Mounts {
 		switch {
-		case m.IsOn(erased):
+		case m.IsOn(erased): // not kept
 		case m.IsData():
 			data = append(data, m)
 		default:

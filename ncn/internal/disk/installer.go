@@ -29,7 +29,7 @@ func SelectForInstaller(devices []Device, named []string) (Selection, error) {
 		return Selection{}, err
 	}
 
-	var s Selection
+	var selection Selection
 	for _, d := range erased {
 		id, err := d.StableIdentity()
 		if err != nil {
@@ -42,7 +42,7 @@ func SelectForInstaller(devices []Device, named []string) (Selection, error) {
 			return Selection{}, newRefusal("%s and another device have the same ID, %s: they are two paths to one "+
 				"disk, or a disk and its clone; remove one of them", d.Name, id.ID)
 		}
-		s.System = append(s.System, id)
+		selection.System = append(selection.System, id)
 	}
 
 	for _, d := range disks {
@@ -57,10 +57,10 @@ func SelectForInstaller(devices []Device, named []string) (Selection, error) {
 		}
 		if id, err := d.StableIdentity(); err == nil && len(findDisks(disks, id.ID)) == 1 && d.isLocal() {
 			id.Serial = d.Serial
-			s.Kept = append(s.Kept, id)
+			selection.Kept = append(selection.Kept, id)
 		}
 	}
-	return s, nil
+	return selection, nil
 }
 
 func chooseDisks(disks []*Device, named []string) ([]*Device, error) {
@@ -82,7 +82,12 @@ func chooseDisks(disks []*Device, named []string) ([]*Device, error) {
 		}
 		return system, nil
 	}
+	return addNamedDisks(disks, system, named)
+}
 
+// addNamedDisks returns the system disks, followed by the other named disks. Every system disk must
+// be named.
+func addNamedDisks(disks, system []*Device, named []string) ([]*Device, error) {
 	var additional []*Device
 	isNamed := map[*Device]bool{}
 	for _, id := range named {
@@ -128,8 +133,8 @@ func PredictForInstaller(devices []Device) (s Selection) {
 }
 
 // CheckSameSystemDisks returns an error if a later selection would erase different disks.
-func (s Selection) CheckSameSystemDisks(now Selection) error {
-	return Selection{System: s.System}.checkUnchanged(Selection{System: now.System})
+func (s Selection) CheckSameSystemDisks(current Selection) error {
+	return Selection{System: s.System}.checkUnchanged(Selection{System: current.System})
 }
 
 // physicalDisks returns the writable disks, excluding empty drives and virtual devices that exist

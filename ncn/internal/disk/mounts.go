@@ -87,10 +87,11 @@ func ListDevicesWithMounts(ctx context.Context, m machine.Machine) ([]Device, er
 
 // addMounts parses the output of mounts.sh, and adds the mounts and details to the devices.
 func addMounts(devices []Device, listing string) {
-	more := parseDetails(listing)
+	parsed := parseDetails(listing)
 	// findmnt names only one device of a btrfs file system, so those are keyed by UUID.
-	keyOf := func(device string) string { return cmp.Or(more.btrfs[more.devices[device].kernelName], device) }
-	byDevice, fstab := map[string][]Mount{}, map[string][]string{}
+	keyOf := func(device string) string { return cmp.Or(parsed.btrfs[parsed.devices[device].kernelName], device) }
+	byDevice := map[string][]Mount{}
+	fstab := map[string][]string{}
 	for line := range strings.Lines(listing) {
 		switch f := splitEscaped(line); {
 		case f[0] == "mounted" && len(f) == 7:
@@ -104,7 +105,7 @@ func addMounts(devices []Device, listing string) {
 
 	for i := range devices {
 		devices[i].Walk(func(d *Device) {
-			d.details = more.describe(d)
+			d.details = parsed.describe(d)
 			for _, mount := range byDevice[keyOf(d.Name)] {
 				if entry, ok := fstab[mount.Target]; ok {
 					mount.setFstabEntry(entry[0], entry[1])

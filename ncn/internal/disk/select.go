@@ -72,7 +72,7 @@ type Device struct {
 	Owner     []string `json:"-"` // volume group or array of a member; "-" for none, nil for unknown
 	mounts    []Mount  // set by ListDevicesWithMounts
 	label     string
-	transport string // of an NVMe disk
+	transport string // for an NVMe disk, the transport of each path, such as "pcie"
 	overlay   string // mount point of an overlay whose upper directory is on this device
 	sharesWWN bool   // another disk has the same WWN but a different serial number
 	details
@@ -135,7 +135,8 @@ func parseDisks(out []byte) ([]Device, error) {
 			}
 			d.Signature = signature
 			d.dropUnsafeIDs()
-			d.label, d.transport = properties["label"][d.Name], properties["transport"][d.Name]
+			d.label = properties["label"][d.Name]
+			d.transport = properties["transport"][d.Name]
 			d.Owner = strings.Fields(properties["owner"][d.Name])
 			for at, upper := range properties["overlay"] {
 				if d.Mountpoint != "" && strings.HasPrefix(upper, d.Mountpoint+"/") {
@@ -244,31 +245,26 @@ var (
 // must be equal.
 func SelectForWipe(devices []Device, role lifecycle.Role, own Layout) (Selection, error) {
 	var s Selection
-	names := map[string]string{} // by ID
+	nameByID := map[string]string{}
 	for i := range devices {
 		d := &devices[i]
 		s.addInstallerUSBStick(own, d)
 		if d.Type != "disk" || d.Tran == "usb" || d.RO || d.Size == 0 || strings.HasPrefix(d.Name, cephDevices) {
 			continue
 		}
-		if slices.Contains(networkTransports, d.Tran) {
-			return s, newRefusal("%s is attached over a storage network (%s), and other machines may use it; "+
-				"disconnect it from this node first", d.Name, d.Tran)
-		}
-		if d.Tran == "nvme" && !isLocalNVMe(d.transport) {
-			return s, newRefusal("%s is an NVMe disk whose transport is %q, not pcie, and other machines may use it; "+
-				"disconnect it from this node first", d.Name, d.transport)
+		if err := d.checkNotOnStorageNetwork(); err != nil {
+			return s, err
 		}
 
 		disk, err := d.StableIdentity()
 		if err != nil {
 			return s, err
 		}
-		if other, twice := names[disk.ID]; twice {
+		if other, twice := nameByID[disk.ID]; twice {
 			return s, newRefusal("%s and %s have the same ID, %s: they are two paths to one disk, or a disk and its "+
 				"clone; remove one of them", other, disk.Name, disk.ID)
 		}
-		names[disk.ID] = disk.Name
+		nameByID[disk.ID] = disk.Name
 
 		if d.holdsRunningSystem(own) {
 			if err := d.checkNoForeignData(own, disk); err != nil {
@@ -298,17 +294,36 @@ func SelectForWipe(devices []Device, role lifecycle.Role, own Layout) (Selection
 			"no disk would be erased: each disk is missing, on USB, read-only or used by the running system")
 	}
 
+	s.normalize(own)
+	return s, nil
+}
+
+func (d *Device) checkNotOnStorageNetwork() error {
+	if slices.Contains(networkTransports, d.Tran) {
+		return newRefusal("%s is attached over a storage network (%s), and other machines may use it; "+
+			"disconnect it from this node first", d.Name, d.Tran)
+	}
+	if d.Tran == "nvme" && !isLocalNVMe(d.transport) {
+		return newRefusal("%s is an NVMe disk whose transport is %q, not pcie, and other machines may use it; "+
+			"disconnect it from this node first", d.Name, d.transport)
+	}
+	return nil
+}
+
+// normalize sorts the disks by ID, removes duplicates, and puts the mounts in the layout's order.
+func (s *Selection) normalize(own Layout) {
 	byID := func(a, b Disk) int { return strings.Compare(a.ID, b.ID) }
 	slices.SortFunc(s.WipeTargets, byID)
 	slices.SortFunc(s.System, byID)
 	slices.SortFunc(s.Kept, byID)
+
 	for _, list := range []*[]string{&s.Umounts, &s.Groups, &s.Arrays, &s.Crypts} { // a device may span several disks
 		slices.Sort(*list)
 		*list = slices.Compact(*list)
 	}
+
 	order := slices.Concat(own.MediumMounts, own.Mounts)
 	slices.SortFunc(s.Umounts, func(a, b string) int { return slices.Index(order, a) - slices.Index(order, b) })
-	return s, nil
 }
 
 // addInstallerUSBStick selects the installation USB stick for ejection, because booting from it
@@ -426,7 +441,7 @@ func (s *Selection) addResourcesToRelease(own Layout, disk Disk, d *Device) erro
 		s.Umounts = append(s.Umounts, d.overlay)
 	}
 	switch {
-	case d.Type == "disk" || d.Type == "part":
+	case d.Type == "disk" || d.Type == "part": // nothing to release
 	case strings.HasPrefix(d.Type, "raid"):
 		s.Arrays = append(s.Arrays, d.Name)
 	case d.Type == "lvm":
@@ -484,7 +499,7 @@ func volumeGroupOf(name string) string {
 
 // checkUnchanged returns an error for the first difference between the planned selection and the
 // current one.
-func (s Selection) checkUnchanged(now Selection) error {
+func (s Selection) checkUnchanged(current Selection) error {
 	ids := func(disks []Disk) []string {
 		var list []string
 		for _, d := range disks {
@@ -493,27 +508,27 @@ func (s Selection) checkUnchanged(now Selection) error {
 		return list
 	}
 	comparisons := []struct {
-		what     string
-		was, now []string
+		what             string
+		planned, current []string
 	}{
-		{"disk to erase", ids(s.WipeTargets), ids(now.WipeTargets)},
-		{"disk of the running system", ids(s.System), ids(now.System)},
-		{"disk for OSDs", ids(s.Kept), ids(now.Kept)},
-		{"mount", s.Umounts, now.Umounts},
-		{"volume group", s.Groups, now.Groups},
-		{"array", s.Arrays, now.Arrays},
-		{"LUKS container", s.Crypts, now.Crypts},
-		{"USB stick", s.Media, now.Media},
+		{"disk to erase", ids(s.WipeTargets), ids(current.WipeTargets)},
+		{"disk of the running system", ids(s.System), ids(current.System)},
+		{"disk for OSDs", ids(s.Kept), ids(current.Kept)},
+		{"mount", s.Umounts, current.Umounts},
+		{"volume group", s.Groups, current.Groups},
+		{"array", s.Arrays, current.Arrays},
+		{"LUKS container", s.Crypts, current.Crypts},
+		{"USB stick", s.Media, current.Media},
 	}
 
 	for _, c := range comparisons {
-		for _, v := range c.now {
-			if !slices.Contains(c.was, v) {
+		for _, v := range c.current {
+			if !slices.Contains(c.planned, v) {
 				return newRefusal("the %s %s appeared since the plan was made; make a new plan", c.what, v)
 			}
 		}
-		for _, v := range c.was {
-			if !slices.Contains(c.now, v) {
+		for _, v := range c.planned {
+			if !slices.Contains(c.current, v) {
 				return newRefusal("the %s %s has disappeared since the plan was made; make a new plan", c.what, v)
 			}
 		}

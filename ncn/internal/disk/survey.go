@@ -41,7 +41,8 @@ func (c Content) IsOn(ids []string) bool { return Mount{Disks: c.Disks}.IsOn(ids
 // NewSurvey returns the survey of the devices, which must come from ListDevicesWithMounts.
 func NewSurvey(devices []Device) (s Survey) {
 	disks := physicalDisks(devices)
-	layers, system := listLayers(disks), listSystemDisks(disks)
+	layers := listLayers(disks)
+	system := listSystemDisks(disks)
 	for _, l := range layers {
 		if !slices.ContainsFunc(layers, l.isUnmountedTwinOf) {
 			s.Data = append(s.Data, l.listContent()...)
@@ -92,8 +93,10 @@ func (l *layer) listContent() []Content {
 	mounts := slices.DeleteFunc(l.listMounts(), Mount.isTransient)
 	whole := slices.DeleteFunc(slices.Clone(mounts), func(m Mount) bool { return m.root != "/" })
 	mixed := slices.IndexFunc(mounts, Mount.HasStateAndData)
+	data := slices.IndexFunc(whole, Mount.IsData)
+	hasStateSubvolume := slices.ContainsFunc(mounts, func(m Mount) bool { return m.isSubvolume && !m.IsData() })
 
-	switch data := slices.IndexFunc(whole, Mount.IsData); {
+	switch {
 	case l.isRoot():
 		return l.listSubvolumes(mounts)
 	case data >= 0:
@@ -102,7 +105,7 @@ func (l *layer) listContent() []Content {
 		c := l.newMountedContent("file system", mounts[mixed])
 		c.Path = "" // restoring all of /var would break the new installation
 		return []Content{c}
-	case len(whole) > 0, slices.ContainsFunc(mounts, func(m Mount) bool { return m.isSubvolume && !m.IsData() }):
+	case len(whole) > 0 || hasStateSubvolume:
 		return l.listSubvolumes(mounts)
 	case len(mounts) > 0:
 		c := l.newMountedContent("partly mounted file system", mounts[0])
@@ -126,7 +129,9 @@ func (l *layer) newContent(noun string) Content {
 
 func (l *layer) newMountedContent(noun string, m Mount) Content {
 	c := l.newContent(noun + " at " + m.Target)
-	c.Name, c.Path, c.Identity = m.Target, m.Target, cmp.Or(m.UUID, c.Identity)
+	c.Name = m.Target
+	c.Path = m.Target
+	c.Identity = cmp.Or(m.UUID, c.Identity)
 	return c
 }
 
@@ -211,7 +216,8 @@ func (l *layer) isUnmountedTwinOf(efi *layer) bool {
 // listInactiveVolumes returns the logical volumes that lsblk does not show. Each is assumed to span
 // all disks of its group.
 func listInactiveVolumes(layers []*layer) (data []Content) {
-	isListed, disks := map[string]bool{}, map[string][]*Device{}
+	isListed := map[string]bool{}
+	disks := map[string][]*Device{}
 	var volumes []logicalVolume
 	for _, l := range layers {
 		l.Walk(func(d *Device) {

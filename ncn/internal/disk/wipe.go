@@ -61,19 +61,19 @@ func (w Wiper) refreshDisksAndDigest(ctx context.Context) (digest string, err er
 	if err != nil {
 		return "", err
 	}
-	now, err := SelectForWipe(devices, w.Machine.Node.Role, w.Layout)
+	current, err := SelectForWipe(devices, w.Machine.Node.Role, w.Layout)
 	if err != nil {
 		return "", err
 	}
-	if err := w.Selection.checkUnchanged(now); err != nil {
+	if err := w.Selection.checkUnchanged(current); err != nil {
 		return "", err
 	}
 
 	// Switch to the kernel's current device names. Both lists are sorted by ID.
-	for i, d := range now.WipeTargets {
+	for i, d := range current.WipeTargets {
 		w.Selection.WipeTargets[i].Name = d.Name
 	}
-	for i, d := range now.System {
+	for i, d := range current.System {
 		w.Selection.System[i].Name = d.Name
 	}
 	return digest, nil
@@ -101,7 +101,7 @@ func (w Wiper) CheckNoDiskAdded(ctx context.Context) error {
 		return err
 	}
 
-	now, err := SelectForWipe(devices, w.Machine.Node.Role, w.Layout)
+	current, err := SelectForWipe(devices, w.Machine.Node.Role, w.Layout)
 	if err != nil {
 		return err
 	}
@@ -109,8 +109,8 @@ func (w Wiper) CheckNoDiskAdded(ctx context.Context) error {
 		// A storage node's boot uses only the two smallest disks, which SelectForWipe has checked.
 		return nil
 	}
-	return Selection{WipeTargets: w.Selection.WipeTargets, System: w.Selection.System}.checkUnchanged(
-		Selection{WipeTargets: now.WipeTargets, System: now.System})
+	planned := Selection{WipeTargets: w.Selection.WipeTargets, System: w.Selection.System}
+	return planned.checkUnchanged(Selection{WipeTargets: current.WipeTargets, System: current.System})
 }
 
 // wipeDisks starts the wipe on the node and waits until it has ended.
@@ -150,8 +150,8 @@ func (w Wiper) MayHaveErased(ctx context.Context) bool {
 }
 
 func (w Wiper) startAndWait(ctx context.Context, token, input string) error {
-	e, _ := lifecycle.ExecutionFrom(ctx)
-	cmd := machine.ScriptCommand("ncn.wipe-start", token, fmt.Sprint(e.Epoch))
+	execution, _ := lifecycle.ExecutionFrom(ctx)
+	cmd := machine.ScriptCommand("ncn.wipe-start", token, fmt.Sprint(execution.Epoch))
 	cmd.Stdin = strings.NewReader(input)
 	out, err := w.Machine.Run(ctx, cmd)
 	if err != nil {
@@ -286,17 +286,18 @@ func (w Wiper) isWiped(ctx context.Context) (bool, error) {
 // absent only after two consecutive polls. Between those polls, a new owner fences the node against
 // commands from earlier owners, which could otherwise arrive after the run has ended.
 func (w Wiper) waitForReliableStatus(ctx context.Context, token string) (status wipeStatus, err error) {
-	e, _ := lifecycle.ExecutionFrom(ctx)
-	absent, poll := 0, w.statusPoller(token)
+	execution, _ := lifecycle.ExecutionFrom(ctx)
+	misses := 0
+	poll := w.statusPoller(token)
 	err = lifecycle.Wait(ctx, w.Machine.Node.Name+" to report the status of its wipe", w.Machine.PollInterval(),
 		wipeTimeout, func(ctx context.Context) (bool, string, error) {
 			if status, err = poll(ctx); err != nil {
 				return false, "", err
 			}
 
-			isFirstMiss := status.state == "absent" && absent == 0
-			if isFirstMiss && e.Begun && e.Resumed && status.boot == w.Machine.BootID {
-				err := w.Machine.RunScript(ctx, "ncn.wipe-fence", token, fmt.Sprint(e.Epoch))
+			isFirstMiss := status.state == "absent" && misses == 0
+			if isFirstMiss && execution.Begun && execution.Resumed && status.boot == w.Machine.BootID {
+				err := w.Machine.RunScript(ctx, "ncn.wipe-fence", token, fmt.Sprint(execution.Epoch))
 				if errors.Is(err, lifecycle.Unknown) { // the command is safe to repeat
 					err = step.AsTemporary(err)
 				}
@@ -305,9 +306,9 @@ func (w Wiper) waitForReliableStatus(ctx context.Context, token string) (status 
 				}
 			}
 			if status.state == "absent" {
-				absent++
+				misses++
 			}
-			return status.state != "absent" || absent == 2 || !e.Begun, "no wipe was found", nil
+			return status.state != "absent" || misses == 2 || !execution.Begun, "no wipe was found", nil
 		})
 	return status, err
 }
@@ -418,7 +419,8 @@ func parseWipeStatus(out []byte) wipeStatus {
 		case "alive":
 			status.alive = true
 		case "absent", "done", "refused", "failed":
-			status.state, status.detail = tag, value
+			status.state = tag
+			status.detail = value
 		case "erasing", "erased":
 			status.writes = true
 			status.detail = strings.TrimSpace(tag + " " + value)
