@@ -137,7 +137,7 @@ func (c Cluster) canLoseMasterOfUnnamedEtcd(
 	switch tolerance := etcd.FaultTolerance(members); {
 	case c.Etcd == nil && runsUnit:
 		return c.canLoseEtcdUnit(ctx, peers)
-	case c.Etcd == nil:
+	case c.Etcd == nil: // etcd is external, and cannot be queried
 	case tolerance < 0:
 		return newBlocker("etcd has no quorum; repair it first")
 	case tolerance == 0 && !c.ExternalEtcd:
@@ -234,11 +234,8 @@ func (c Cluster) checkOtherControlPlanes(ctx context.Context, node lifecycle.Nod
 
 	for _, peer := range peers {
 		if reason := plane.whyUnhealthy(peer.Name); reason != "" {
-			return newTemporaryBlocker(
-				"the control plane on %s is not healthy (%s); repair it first",
-				peer.Name,
-				reason,
-			)
+			return newTemporaryBlocker("the control plane on %s is not healthy (%s); repair it first",
+				peer.Name, reason)
 		}
 	}
 	return nil

@@ -34,7 +34,8 @@ func NewDisruption(c Cluster, node lifecycle.Node, backTimeout time.Duration) Di
 
 // WithDrain returns the Disruption for a plan that drains the node.
 func (d Disruption) WithDrain() Disruption {
-	d.drains, d.Cluster.KeepsControlPlane = true, false
+	d.drains = true
+	d.Cluster.KeepsControlPlane = false
 	return d
 }
 
@@ -128,7 +129,7 @@ func (d Disruption) WaitCanTolerateLossStep() lifecycle.Step {
 	if d.Node.Role == lifecycle.Worker {
 		timeout = d.Cluster.Timeouts.ForCapacity()
 	}
-	return d.wordForRole(lifecycle.Step{
+	return d.adaptTextsToRole(lifecycle.Step{
 		ID: stepid.WaitCapacity, Effect: lifecycle.Read, Timeout: timeout + time.Minute,
 		Summary: "wait until the cluster can tolerate the loss of " + d.Node.Name,
 		Help:    "Bring back the node named in the error.",
@@ -151,7 +152,7 @@ const ErrSafeToStopTimedOut = lifecycle.Sentinel("the drained node did not becom
 
 // WaitSafeToDisruptStep runs the checks in before, and then waits for CheckSafeToDisrupt to pass.
 func (d Disruption) WaitSafeToDisruptStep(before ...step.Check) lifecycle.Step {
-	return d.wordForRole(lifecycle.Step{
+	return d.adaptTextsToRole(lifecycle.Step{
 		ID: stepid.SafeToStop, Effect: lifecycle.Read, Timeout: detachTimeout + time.Minute,
 		Summary:      "wait until " + d.Node.Name + " has no pods or volumes and is safe to shut down",
 		Help:         "Evict the pods named in the error, or find out why their volumes are still attached.",
@@ -160,7 +161,7 @@ func (d Disruption) WaitSafeToDisruptStep(before ...step.Check) lifecycle.Step {
 			err := d.waitForGate(ctx, d.Node.Name+" to be safe to shut down", detachTimeout,
 				d.Cluster.CheckSafeToDisrupt)
 			if lifecycle.KindOf(err) == lifecycle.Timeout {
-				return fmt.Errorf("%w%.0w", err, ErrSafeToStopTimedOut)
+				return fmt.Errorf("%w%.0w", err, ErrSafeToStopTimedOut) // %.0w adds a cause without its text
 			}
 			return err
 		},
@@ -182,7 +183,8 @@ func (d Disruption) RecheckSafeToDisrupt(ctx context.Context) error {
 		return d.Cluster.CheckSafeToDisrupt(ctx, d.Node)
 	}
 
-	cluster, firstHeartbeats := d.Cluster, map[string]time.Time{}
+	cluster := d.Cluster
+	firstHeartbeats := map[string]time.Time{}
 	needsHeartbeats := d.Node.Role == lifecycle.Master && cluster.Etcd == nil && !cluster.ExternalEtcd
 	if needsHeartbeats {
 		cluster.PollInterval = min(cluster.PollInterval, heartbeatInterval)
@@ -216,7 +218,7 @@ func (d Disruption) RecheckSafeToDisrupt(ctx context.Context) error {
 
 // WaitBackInServiceStep waits until the node is healthy and has stayed up for the minimum uptime.
 func (d Disruption) WaitBackInServiceStep(up *Uptime) lifecycle.Step {
-	return d.wordForRole(lifecycle.Step{
+	return d.adaptTextsToRole(lifecycle.Step{
 		ID: stepid.WaitHealthy, Effect: lifecycle.Read, Timeout: d.BackTimeout + time.Minute,
 		Summary: "wait until " + d.Node.Name + " is up and healthy in the cluster",
 		Help:    "The node stays cordoned. Repair it, then continue the job.",
@@ -253,8 +255,8 @@ func (d Disruption) WaitEtcdMemberHealthyStep() lifecycle.Step {
 	}
 }
 
-// wordForRole replaces the texts of a step for a standalone host, which has no cluster and no pods.
-func (d Disruption) wordForRole(s lifecycle.Step) lifecycle.Step {
+// adaptTextsToRole rewords a step for a standalone host, which has no cluster and no pods.
+func (d Disruption) adaptTextsToRole(s lifecycle.Step) lifecycle.Step {
 	if d.Node.Role != lifecycle.Standalone {
 		return s
 	}

@@ -69,12 +69,14 @@ func (c Cluster) checkEtcdMemberHealthy(ctx context.Context, master lifecycle.No
 	if err != nil {
 		return err
 	}
-	switch areUnnamed, err := c.areMembersUnnamed(ctx, master, members); {
-	case err != nil:
+	areUnnamed, err := c.areMembersUnnamed(ctx, master, members)
+	if err != nil {
 		return err
-	case areUnnamed:
+	}
+	if areUnnamed {
 		return c.checkUnnamedMembersHealthy(members)
 	}
+
 	m := findEtcdMember(members, master.Name)
 	if m.Name == "" && c.Etcd == nil { // only other nodes have the etcd role
 		return nil
@@ -107,20 +109,7 @@ func (c Cluster) listEtcdMembers(ctx context.Context, masters []lifecycle.Node) 
 		return nil, err
 	}
 
-	nodes := plane.nodes
-	names := slices.DeleteFunc(slices.Collect(maps.Keys(nodes)), func(name string) bool {
-		return !nodes[name].IsControlPlane()
-	})
-	for _, m := range masters {
-		names = append(names, m.Name)
-	}
-	hasRole := func(name string) bool { return nodes[name].HasEtcdRole() }
-	if slices.ContainsFunc(names, hasRole) {
-		names = slices.DeleteFunc(names, func(name string) bool { return !hasRole(name) })
-	}
-	slices.Sort(names)
-	names = slices.Compact(names)
-
+	names := inferEtcdMemberNames(plane.nodes, masters)
 	var members []etcd.Member
 	for i, name := range names {
 		reason := plane.whyUnhealthy(name)
@@ -138,12 +127,27 @@ func (c Cluster) listEtcdMembers(ctx context.Context, masters []lifecycle.Node) 
 				reason = "the node shows no sign of etcd; " + adviceIfElsewhere
 			}
 		}
-		members = append(
-			members,
-			etcd.Member{ID: uint64(i + 1), Name: name, Peer: name, Healthy: reason == "", Reason: reason},
-		)
+		member := etcd.Member{ID: uint64(i + 1), Name: name, Peer: name, Healthy: reason == "", Reason: reason}
+		members = append(members, member)
 	}
 	return members, nil
+}
+
+// inferEtcdMemberNames returns the sorted names of the nodes that are assumed to run etcd.
+func inferEtcdMemberNames(nodes map[string]kube.Node, masters []lifecycle.Node) []string {
+	names := slices.DeleteFunc(slices.Collect(maps.Keys(nodes)), func(name string) bool {
+		return !nodes[name].IsControlPlane()
+	})
+	for _, m := range masters {
+		names = append(names, m.Name)
+	}
+
+	hasRole := func(name string) bool { return nodes[name].HasEtcdRole() }
+	if slices.ContainsFunc(names, hasRole) {
+		names = slices.DeleteFunc(names, func(name string) bool { return !hasRole(name) })
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
 }
 
 // observeOtherMasters returns a temporary [Blocker] until each other master that is Ready has sent
@@ -200,15 +204,15 @@ func (c Cluster) checkMachineMatchesKubeNode(ctx context.Context, node lifecycle
 	if c.Inspect == nil || !node.Role.InKubernetes() {
 		return nil
 	}
-	m, err := c.Inspect(ctx, node)
+	machine, err := c.Inspect(ctx, node)
 	if step.IsRunnerFailure(err) {
 		return err
 	}
 	isUnreachable := err != nil
-	if isUnreachable || m.Wiped {
+	if isUnreachable || machine.Wiped {
 		return ctx.Err()
 	}
-	if m.EtcdRuns && node.Role == lifecycle.Worker {
+	if machine.EtcdRuns && node.Role == lifecycle.Worker {
 		return newBlocker("etcd runs on the node; set its role to master in the inventory")
 	}
 
@@ -217,15 +221,15 @@ func (c Cluster) checkMachineMatchesKubeNode(ctx context.Context, node lifecycle
 	if err != nil && !isMissing {
 		return err
 	}
-	if !isMissing && own.BootID == m.BootID {
-		return c.checkBootIDNotCopied(ctx, node, m)
+	if !isMissing && own.BootID == machine.BootID {
+		return c.checkBootIDNotCopied(ctx, node, machine)
 	}
 
 	all, err := jobscope.ReadOnceInPreview(ctx, c.Kube.Nodes)
 	if err != nil {
 		return err
 	}
-	i := slices.IndexFunc(all, func(n kube.Node) bool { return n.BootID == m.BootID })
+	i := slices.IndexFunc(all, func(n kube.Node) bool { return n.BootID == machine.BootID })
 	if i >= 0 && all[i].Name != node.Name {
 		return newOtherNodeBlocker(all[i])
 	}

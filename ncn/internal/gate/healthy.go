@@ -77,9 +77,11 @@ const heartbeatInterval = 10 * time.Second
 func (c Cluster) awaitHeartbeat(ctx context.Context, node string) error {
 	var first time.Time
 	for began := time.Now(); time.Since(began) < 6*heartbeatInterval; {
-		switch last, err := kubelease.LastHeartbeat(ctx, c.Kube, node); {
-		case err != nil && !errors.Is(err, lifecycle.NotFound):
+		last, err := kubelease.LastHeartbeat(ctx, c.Kube, node)
+		if err != nil && !errors.Is(err, lifecycle.NotFound) {
 			return err
+		}
+		switch {
 		case first.IsZero():
 			first = last
 		case !last.IsZero() && !last.Equal(first):
@@ -176,9 +178,9 @@ func (b *bootWatch) observeBoot(ctx context.Context, c Cluster, node lifecycle.N
 	return m, nil
 }
 
-func (b *bootWatch) checkMinUptime(steady time.Duration) error {
-	if time.Since(b.since) < steady {
-		return newTemporaryBlocker("the node is up and must stay up for %v", steady.Round(time.Millisecond))
+func (b *bootWatch) checkMinUptime(minUptime time.Duration) error {
+	if time.Since(b.since) < minUptime {
+		return newTemporaryBlocker("the node is up and must stay up for %v", minUptime.Round(time.Millisecond))
 	}
 	return nil
 }

@@ -20,27 +20,28 @@ import (
 // CheckSafeToDisrupt returns a [Blocker] unless the node can safely be powered off or erased now:
 // the cluster can tolerate its loss, and it is drained.
 func (c Cluster) CheckSafeToDisrupt(ctx context.Context, node lifecycle.Node) error {
-	spare := c.CanTolerateLoss(ctx, node)
-	if spare != nil && !IsTemporaryBlocker(spare) {
-		return spare
+	// A temporary blocker is reported last, so that it does not hide a permanent one.
+	capacityErr := c.CanTolerateLoss(ctx, node)
+	if capacityErr != nil && !IsTemporaryBlocker(capacityErr) {
+		return capacityErr
 	}
 	if err := c.checkNodeDrained(ctx, node); err != nil {
 		return err
 	}
-	return spare
+	return capacityErr
 }
 
 // CanTolerateLoss returns a [Blocker] unless the other nodes can tolerate the loss of the node. A
 // node that provides no service always passes, so that its own failure never prevents its repair.
 func (c Cluster) CanTolerateLoss(ctx context.Context, node lifecycle.Node) error {
-	sameNode := c.checkMachineMatchesKubeNode(ctx, node)
-	if sameNode != nil && !IsTemporaryBlocker(sameNode) {
-		return sameNode
+	identityErr := c.checkMachineMatchesKubeNode(ctx, node)
+	if identityErr != nil && !IsTemporaryBlocker(identityErr) {
+		return identityErr
 	}
 	if err := c.canTolerateLoss(ctx, node); err != nil {
 		return err
 	}
-	return sameNode
+	return identityErr
 }
 
 func (c Cluster) canTolerateLoss(ctx context.Context, node lifecycle.Node) error {
@@ -50,6 +51,7 @@ func (c Cluster) canTolerateLoss(ctx context.Context, node lifecycle.Node) error
 	case lifecycle.Worker:
 		return c.findSpareWorker(ctx, node)
 	}
+
 	peers, err := c.listSameRolePeers(ctx, node)
 	if err != nil {
 		return err
@@ -244,17 +246,8 @@ func (c Cluster) canLoseMaster(
 	}
 
 	for _, peer := range peers {
-		var reason string
-		if ready, _ := nodes[node.Name].Ready(); ready {
-			known := nodes[peer.Name]
-			known.Unschedulable = known.Unschedulable && !c.WasCordoned
-			reason = c.whyOutOfService(ctx, peer, known)
-		} else {
-			// Ignore the peer's Node, so that two masters whose kubelets are down do not block each
-			// other's repair.
-			_, reason = c.probeNode(ctx, peer)
-		}
-		if reason != "" {
+		isNodeReady, _ := nodes[node.Name].Ready()
+		if reason := c.whyPeerMasterIsOut(ctx, peer, nodes[peer.Name], isNodeReady); reason != "" {
 			return newBlocker(
 				"the master %s is not in service (%s), and etcd needs the others; return it to service first",
 				peer.Name, reason)
@@ -284,6 +277,20 @@ func (c Cluster) canLoseMaster(
 	return c.checkOtherControlPlanes(ctx, node, peers)
 }
 
+// whyPeerMasterIsOut returns the reason why another master is out of service, or "". If the node
+// to disrupt is not ready, the peer's Node is ignored, so that two masters whose kubelets are down
+// do not block each other's repair.
+func (c Cluster) whyPeerMasterIsOut(ctx context.Context, peer lifecycle.Node, n kube.Node, isNodeReady bool) string {
+	if !isNodeReady {
+		_, reason := c.probeNode(ctx, peer)
+		return reason
+	}
+	if c.WasCordoned {
+		n.Unschedulable = false
+	}
+	return c.whyOutOfService(ctx, peer, n)
+}
+
 // canLoseStorageNode requires that Ceph reports the node as OK to stop. Ceph takes about 20 s to
 // notice that a host has lost power (osd_heartbeat_grace), so the other storage nodes must also
 // respond.
@@ -291,6 +298,7 @@ func (c Cluster) canLoseStorageNode(ctx context.Context, node lifecycle.Node, pe
 	if m, err := c.Inspect(ctx, node); err == nil && m.Wiped && !m.RunsCeph {
 		return nil
 	}
+
 	status, err := c.Ceph(ctx, node.Name)
 	if err != nil {
 		return err
@@ -299,6 +307,7 @@ func (c Cluster) canLoseStorageNode(ctx context.Context, node lifecycle.Node, pe
 		return newTemporaryBlocker("Ceph cannot lose its monitor and OSDs now (%s); see ceph health detail",
 			status.Summary)
 	}
+
 	for _, peer := range peers {
 		if _, reason := c.probeNode(ctx, peer); reason != "" && status.Up {
 			return newTemporaryBlocker("the storage node %s is not in service (%s); return it to service first",
@@ -353,7 +362,7 @@ func (c Cluster) checkNodeDrained(ctx context.Context, node lifecycle.Node) erro
 	if !node.Role.InKubernetes() {
 		return nil
 	}
-	p, err := kube.PredictDrain(ctx, c.Kube, node.Name, c.Drain...)
+	prediction, err := kube.PredictDrain(ctx, c.Kube, node.Name, c.Drain...)
 	if errors.Is(err, lifecycle.NotFound) { // Kubernetes removes the pods of a deleted Node within a minute
 		left, err := c.Kube.Pods(ctx, kube.PodQuery{Node: node.Name})
 		if slices.ContainsFunc(left.Pods, awaitsGarbageCollection) {
@@ -364,10 +373,11 @@ func (c Cluster) checkNodeDrained(ctx context.Context, node lifecycle.Node) erro
 	if err != nil {
 		return err
 	}
+
 	var pods []string
-	for _, f := range p.RemainingPods() {
-		if f.Pod.Namespace != workload.ProbeNamespace { // a leftover probe pod runs nothing
-			pods = append(pods, f.Pod.String())
+	for _, remaining := range prediction.RemainingPods() {
+		if remaining.Pod.Namespace != workload.ProbeNamespace { // a leftover probe pod runs nothing
+			pods = append(pods, remaining.Pod.String())
 		}
 	}
 	if len(pods) > 0 {
@@ -386,7 +396,7 @@ func (c Cluster) checkNodeDrained(ctx context.Context, node lifecycle.Node) erro
 	if !n.Unschedulable && node.Role == lifecycle.Worker && !c.isWiped(ctx, node) {
 		return newBlocker("the node is not cordoned, and may receive a pod at any time; drain it first")
 	}
-	if blocked := p.BlockedPods(); len(blocked) > 0 {
+	if blocked := prediction.BlockedPods(); len(blocked) > 0 {
 		return newTemporaryBlocker("the pod %s ignores the cordon, and may not be disrupted now: %s", blocked[0].Pod,
 			blocked[0].Reason)
 	}
@@ -445,30 +455,31 @@ func (c Cluster) CheckEvictable(ctx context.Context, node lifecycle.Node) error 
 	if node.Role == lifecycle.Standalone {
 		return nil
 	}
-	p, err := kube.PredictDrain(ctx, c.Kube, node.Name, c.Drain...)
+	prediction, err := kube.PredictDrain(ctx, c.Kube, node.Name, c.Drain...)
 	if errors.Is(err, lifecycle.NotFound) {
 		return nil
 	}
 	if err != nil {
 		return err
 	}
+
 	if c.OnPrediction != nil {
-		c.OnPrediction(p)
+		c.OnPrediction(prediction)
 	}
-	if err := p.RefusalError(); err != nil {
+	if err := prediction.RefusalError(); err != nil {
 		return err
 	}
 
-	blocked := p.BlockedPods()
-	for _, f := range blocked {
-		if len(f.Budgets) > 1 {
-			reason := fmt.Sprintf("the pod %s can never be evicted: %s", f.Pod, f.Reason)
-			return &Blocker{Reason: reason, Cause: &kube.UnevictableError{Pods: []kube.PodRef{f.Pod}, Reason: reason}}
+	blocked := prediction.BlockedPods()
+	for _, pod := range blocked {
+		if len(pod.Budgets) > 1 {
+			reason := fmt.Sprintf("the pod %s can never be evicted: %s", pod.Pod, pod.Reason)
+			return &Blocker{Reason: reason, Cause: &kube.UnevictableError{Pods: []kube.PodRef{pod.Pod}, Reason: reason}}
 		}
 	}
-	for _, f := range blocked {
-		if slices.ContainsFunc(f.Budgets, func(b kube.BudgetStatus) bool { return b.Allowed == 0 }) {
-			return newTemporaryBlocker("the pod %s cannot be evicted now: %s", f.Pod, f.Reason)
+	for _, pod := range blocked {
+		if slices.ContainsFunc(pod.Budgets, func(b kube.BudgetStatus) bool { return b.Allowed == 0 }) {
+			return newTemporaryBlocker("the pod %s cannot be evicted now: %s", pod.Pod, pod.Reason)
 		}
 	}
 	return nil

@@ -39,6 +39,8 @@ func (u *Uptime) CheckedBoot() string {
 	return u.checkedBoot
 }
 
+// isCheckedBoot reports whether the checks were made on this boot. If no boot is recorded yet, it
+// records this one.
 func (u *Uptime) isCheckedBoot(id string) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -47,14 +49,14 @@ func (u *Uptime) isCheckedBoot(id string) bool {
 }
 
 // StartAfter wraps the last step of a boot so that it also starts the count.
-func (u *Uptime) StartAfter(s lifecycle.Step, o Disruption) lifecycle.Step {
+func (u *Uptime) StartAfter(s lifecycle.Step, d Disruption) lifecycle.Step {
 	do := s.Do
 	s.Do = func(ctx context.Context) error {
 		if err := do(ctx); err != nil {
 			return err
 		}
 		var boot bootWatch
-		_, _ = boot.observeBoot(ctx, o.Cluster, o.Node) // a failure leaves boot empty
+		_, _ = boot.observeBoot(ctx, d.Cluster, d.Node) // a failure leaves boot empty
 		u.record(boot)
 		return nil
 	}
@@ -117,7 +119,7 @@ func (u *Uptime) take(ctx context.Context) bootWatch {
 	defer u.mu.Unlock()
 	boot := u.boot
 	u.boot = bootWatch{}
-	if e, _ := lifecycle.ExecutionFrom(ctx); e.Resumed {
+	if execution, _ := lifecycle.ExecutionFrom(ctx); execution.Resumed {
 		return bootWatch{}
 	}
 	return boot
