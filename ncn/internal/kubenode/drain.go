@@ -96,22 +96,16 @@ func (d Drain) drainOptions(ctx context.Context) []kube.Option {
 // cordonAndEvict waits until another worker can take the node's pods, then cordons the node and
 // evicts them. If that fails, it uncordons the node.
 func (d Drain) cordonAndEvict(ctx context.Context) error {
-	node := d.Disruption.Node.Name
 	err := step.ChainChecks(d.waitForDatabases, step.CheckInterrupted, d.Disruption.WaitForCapacity, d.cordon,
-		d.checkNoForeignCordon)(ctx)
-	if err == nil && d.GoesDown {
-		err = d.movePostgresLeaders(ctx)
-	}
-	if err == nil {
-		err = d.evict(ctx)
-	}
+		d.checkNoForeignCordon, d.movePostgresLeaders, d.evict)(ctx)
 	if err == nil {
 		return nil
 	}
 
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoTimeout)
 	defer cancel()
-	undoErr := kube.Uncordon(ctx, d.Node.API, node, d.Node.kubeOptions(kube.WithOwner(d.owner(ctx)))...)
+	opts := d.Node.kubeOptions(kube.WithOwner(d.owner(ctx)))
+	undoErr := kube.Uncordon(ctx, d.Node.API, d.Disruption.Node.Name, opts...)
 	if undoErr != nil && !errors.Is(undoErr, lifecycle.NotFound) { // a deleted Node has no cordon
 		return errors.Join(err, fmt.Errorf("%w: %w", ErrUncordonFailed, undoErr))
 	}
@@ -128,7 +122,7 @@ func (d Drain) evict(ctx context.Context) error {
 		return err
 	}
 	if lifecycle.KindOf(err) == lifecycle.Timeout {
-		return fmt.Errorf("%w%.0w", err, ErrDrainTimedOut)
+		return fmt.Errorf("%w%.0w", err, ErrDrainTimedOut) // %.0w adds a cause without its text
 	}
 	return markBlocked(err)
 }
@@ -155,6 +149,10 @@ func (d Drain) waitForDatabases(ctx context.Context) error {
 }
 
 func (d Drain) movePostgresLeaders(ctx context.Context) error {
+	if !d.GoesDown {
+		return nil
+	}
+
 	m := d.Node.Machine
 	err := database.MovePostgresLeaders(ctx, d.Node.API, m.Node.Name, database.IgnoreFaultsOf(m.Node.Name),
 		database.WithPollInterval(m.SitePollInterval), database.WithTimeout(m.Timeouts.Services))
@@ -182,7 +180,7 @@ func (d Drain) owner(ctx context.Context) string {
 	return drainPrefix + step.RunID(ctx)
 }
 
-// checkNoForeignCordon returns an error if somebody else has cordoned the node since planning,
+// checkNoForeignCordon returns an error if another owner has cordoned the node since planning,
 // because that cordon would be lost with the Node object.
 func (d Drain) checkNoForeignCordon(ctx context.Context) error {
 	if !d.RemovesNode {
@@ -223,7 +221,7 @@ func (d Drain) predictionSatisfies(ctx context.Context, test func(*kube.Predicti
 	return true, d.checkNoForeignCordon(ctx)
 }
 
-// CheckCordoned returns an error if somebody has uncordoned the node since its drain.
+// CheckCordoned returns an error if the node has been uncordoned since its drain.
 func (d Drain) CheckCordoned(ctx context.Context) error {
 	if lifecycle.InDryRun(ctx) {
 		return nil

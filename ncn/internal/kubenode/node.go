@@ -63,14 +63,16 @@ func (n Node) saveChanges(ctx context.Context) (Node, error) {
 	if n.Changes == nil {
 		return n, nil
 	}
-	now, err := n.Changes.Read(ctx)
+	current, err := n.Changes.Read(ctx)
 	if err != nil {
 		return n, err
 	}
-	if now.UID != n.Snapshot.UID || now.SameMetadata(n.Snapshot) {
+	if current.UID != n.Snapshot.UID || current.SameMetadata(n.Snapshot) {
 		return n, nil
 	}
-	n.Snapshot.Labels, n.Snapshot.Annotations, n.Snapshot.Taints = now.Labels, now.Annotations, now.Taints
+	n.Snapshot.Labels = current.Labels
+	n.Snapshot.Annotations = current.Annotations
+	n.Snapshot.Taints = current.Taints
 	return n, n.Changes.Save(ctx, n.Snapshot)
 }
 
@@ -93,24 +95,26 @@ const recreatedKey = "lifecycle.ncnkit.io/recreated"
 // is missing an old label, an old taint or a cordon, an operator has removed it.
 func WasRecreated(annotations map[string]string) bool { return annotations[recreatedKey] != "" }
 
-// HasLostLabels reports whether the Node described by had is missing, or was replaced by one that
+// HasLostLabels reports whether the recorded Node is missing, or was replaced by one that
 // has not rejoined. Such a Node is missing at least the annotations.
-func HasLostLabels(now, had kube.NodeSnapshot) bool {
-	return had.UID != "" && now.UID != had.UID && now.Annotations[rejoinedKey] == ""
+func HasLostLabels(current, recorded kube.NodeSnapshot) bool {
+	return recorded.UID != "" && current.UID != recorded.UID && current.Annotations[rejoinedKey] == ""
 }
 
 // stateToRestore returns Snapshot with the node's name and rejoinedKey added. Labels and taints are
 // restored only once, because an operator may have removed some of them since.
 func (n Node) stateToRestore(ctx context.Context) kube.NodeSnapshot {
-	m := n.Snapshot
-	now, err := n.API.Node(ctx, n.Machine.Node.Name)
-	wasRestored := now.Annotations[rejoinedKey] != "" || WasRecreated(now.Annotations)
+	state := n.Snapshot
+	current, err := n.API.Node(ctx, n.Machine.Node.Name) // if this fails, everything is restored
+	wasRestored := current.Annotations[rejoinedKey] != "" || WasRecreated(current.Annotations)
 	if err == nil && wasRestored {
-		m.Labels, m.Taints = nil, nil
+		state.Labels, state.Taints = nil, nil
 	}
-	m.Node, m.Annotations = n.Machine.Node.Name, map[string]string{rejoinedKey: "true"}
-	maps.Copy(m.Annotations, n.Snapshot.Annotations)
-	return m
+
+	state.Node = n.Machine.Node.Name
+	state.Annotations = map[string]string{rejoinedKey: "true"}
+	maps.Copy(state.Annotations, n.Snapshot.Annotations)
+	return state
 }
 
 // ReplaceNodeObjectStep replaces the Node object while the machine is confirmed to be off.
@@ -141,11 +145,11 @@ func (n Node) ReplaceNodeObjectAfter(mayDelete step.Check) lifecycle.Step {
 		Summary: "replace the Node object of " + n.Machine.Node.Name + " with a new, cordoned one",
 		Help:    "Check Kubernetes, then continue the job.",
 		Precondition: func(ctx context.Context) error {
-			now, err := n.readIfPresent(ctx)
+			current, err := n.readIfPresent(ctx)
 			if err != nil {
 				return err
 			}
-			if !n.isPlanned(now) {
+			if !n.isPlanned(current) {
 				return nil
 			}
 			return mayDelete(ctx)
@@ -156,14 +160,16 @@ func (n Node) ReplaceNodeObjectAfter(mayDelete step.Check) lifecycle.Step {
 
 // readIfPresent returns the zero Node for a node that is not in Kubernetes.
 func (n Node) readIfPresent(ctx context.Context) (kube.Node, error) {
-	now, err := n.API.Node(ctx, n.Machine.Node.Name)
+	current, err := n.API.Node(ctx, n.Machine.Node.Name)
 	if errors.Is(err, lifecycle.NotFound) {
 		return kube.Node{}, nil
 	}
-	return now, err
+	return current, err
 }
 
-func (n Node) isPlanned(now kube.Node) bool { return now.UID != "" && now.UID == n.Snapshot.UID }
+func (n Node) isPlanned(current kube.Node) bool {
+	return current.UID != "" && current.UID == n.Snapshot.UID
+}
 
 // CheckMayReplace returns an error if the client could not delete the Node and its pods, create the
 // new Node, or uncordon it.
@@ -182,13 +188,13 @@ func (n Node) replace(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	now, err := n.readIfPresent(ctx)
+	current, err := n.readIfPresent(ctx)
 	if err != nil {
 		return err
 	}
 
 	opts := n.kubeOptions(kube.WithTimeout(step.SettleTimeout), kube.WithPowerOffCheck(n.IsOff))
-	if n.isPlanned(now) {
+	if n.isPlanned(current) {
 		// The run's current owner may have different RBAC permissions than the planner.
 		if err := n.CheckMayRecreate(ctx); errors.Is(err, lifecycle.Denied) {
 			return err
@@ -200,17 +206,17 @@ func (n Node) replace(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := kube.RecreateNode(ctx, n.API, n.successorOf(now), opts...); err != nil {
+	if err := kube.RecreateNode(ctx, n.API, n.successorOf(current), opts...); err != nil {
 		return err
 	}
 
-	now, err = n.readIfPresent(ctx)
+	current, err = n.readIfPresent(ctx)
 	switch {
 	case err != nil:
 		return err
-	case now.UID == "" || n.isPlanned(now):
+	case current.UID == "" || n.isPlanned(current):
 		return lifecycle.Unavailable.Errorf("the replacement Node object has not appeared in Kubernetes")
-	case now.Unschedulable:
+	case current.Unschedulable:
 		return nil
 	}
 	return n.restoreAndCordon(ctx) // a kubelet registered the Node first
@@ -219,21 +225,22 @@ func (n Node) replace(ctx context.Context) error {
 // successorOf describes the Node that replaces old. If old is missing, it may have had
 // UnverifiedTaint, so the new Node gets that taint.
 func (n Node) successorOf(old kube.Node) kube.NodeSnapshot {
-	m := n.Snapshot
-	m.Node = n.Machine.Node.Name
-	m.Capacity = mergeMaps(m.Capacity, old.Capacity)
+	successor := n.Snapshot
+	successor.Node = n.Machine.Node.Name
+	successor.Capacity = mergeMaps(successor.Capacity, old.Capacity)
 	// The other annotations are restored after the node's agents have written their own.
-	m.Annotations = m.NetworkSettings()
-	if len(m.Labels) > 0 {
-		m.Annotations[recreatedKey] = "true"
+	successor.Annotations = successor.NetworkSettings()
+	if len(successor.Labels) > 0 {
+		successor.Annotations[recreatedKey] = "true"
 	}
 	if old.UID == "" || workload.HasUnverifiedTaint(old) {
-		m.Taints = append(slices.Clip(m.Taints), kube.Taint{Key: workload.UnverifiedTaint, Effect: "NoSchedule"})
+		unverified := kube.Taint{Key: workload.UnverifiedTaint, Effect: "NoSchedule"}
+		successor.Taints = append(slices.Clip(successor.Taints), unverified)
 	}
 	if isByOperator := old.Unschedulable && kube.CordonedBy(old) == ""; isByOperator {
-		m.Cordoned = true
+		successor.Cordoned = true
 	}
-	return m
+	return successor
 }
 
 // TryRecreateStep recreates the Node before an installing boot outside a rebuild, because an
@@ -278,12 +285,12 @@ func (n Node) RejoinAndRestoreLabelsStep(cordons bool) lifecycle.Step {
 				return false, err
 			}
 
-			now, err := n.API.Node(ctx, node)
+			current, err := n.API.Node(ctx, node)
 			if err != nil {
 				return false, err
 			}
-			needsCordon := cordons && !now.Unschedulable
-			return !workload.HasUnverifiedTaint(now) && !needsCordon, nil
+			needsCordon := cordons && !current.Unschedulable
+			return !workload.HasUnverifiedTaint(current) && !needsCordon, nil
 		},
 		Do: func(ctx context.Context) error {
 			n, err := n.withSavedChanges(ctx)
@@ -291,7 +298,7 @@ func (n Node) RejoinAndRestoreLabelsStep(cordons bool) lifecycle.Step {
 				return err
 			}
 
-			if now, _ := n.API.Node(ctx, node); cordons || workload.HasUnverifiedTaint(now) {
+			if current, _ := n.API.Node(ctx, node); cordons || workload.HasUnverifiedTaint(current) {
 				if err := n.awaitKubeletBehindCordon(ctx); err != nil {
 					return err
 				}
@@ -317,11 +324,11 @@ func (n Node) awaitKubeletBehindCordon(ctx context.Context) error {
 	name := n.Machine.Node.Name
 	return lifecycle.Wait(ctx, name+" to register in Kubernetes", n.Machine.PollInterval(), step.BootTimeout,
 		func(ctx context.Context) (bool, string, error) {
-			now, err := n.readIfPresent(ctx)
+			current, err := n.readIfPresent(ctx)
 			if err != nil {
 				return false, "", err
 			}
-			if now.BootID == "" || n.isPlanned(now) {
+			if current.BootID == "" || n.isPlanned(current) {
 				return false, "the kubelet has not registered", step.CheckInterrupted(ctx)
 			}
 			if err := n.restoreAndCordon(ctx); err != nil {

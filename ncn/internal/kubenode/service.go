@@ -100,21 +100,27 @@ func (s Service) change(
 		})
 }
 
+// tryChange calls apply once with the current Node. A missing Node is not an error.
 func (s Service) tryChange(ctx context.Context, apply func(context.Context, kube.Node) error) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*undoTimeout)
 	defer cancel()
-	now, err := s.Node.API.Node(ctx, s.name())
-	if err == nil {
-		err = apply(ctx, now)
+	node, err := s.Node.API.Node(ctx, s.name())
+	if errors.Is(err, lifecycle.NotFound) {
+		return nil
 	}
+	if err != nil {
+		return err
+	}
+
+	err = apply(ctx, node)
 	if errors.Is(err, lifecycle.NotFound) {
 		return nil
 	}
 	return err
 }
 
-func (s Service) cordon(ctx context.Context, now kube.Node) error {
-	if now.Unschedulable {
+func (s Service) cordon(ctx context.Context, node kube.Node) error {
+	if node.Unschedulable {
 		return nil
 	}
 	return kube.Cordon(ctx, s.Node.API, s.name(), s.Node.kubeOptions()...)
@@ -128,30 +134,30 @@ func (s Service) uncordon(ctx context.Context, owner string) error {
 	return kube.Uncordon(ctx, s.Node.API, s.name(), opts...)
 }
 
-func (s Service) taint(ctx context.Context, now kube.Node) error {
-	if workload.HasUnverifiedTaint(now) {
+func (s Service) taint(ctx context.Context, node kube.Node) error {
+	if workload.HasUnverifiedTaint(node) {
 		return nil
 	}
 	unverified := kube.Taint{Key: workload.UnverifiedTaint, Effect: "NoSchedule"}
 	return kube.AddTaint(ctx, s.Node.API, s.name(), unverified, s.Node.kubeOptions()...)
 }
 
-func (s Service) untaint(ctx context.Context, now kube.Node) error {
-	if !workload.HasUnverifiedTaint(now) {
+func (s Service) untaint(ctx context.Context, node kube.Node) error {
+	if !workload.HasUnverifiedTaint(node) {
 		return nil
 	}
 	return kube.RemoveTaint(ctx, s.Node.API, s.name(), workload.UnverifiedTaint, s.Node.kubeOptions()...)
 }
 
-func (s Service) cordonAndTaint(ctx context.Context, now kube.Node) error {
-	return errors.Join(s.taint(ctx, now), s.cordon(ctx, now))
+func (s Service) cordonAndTaint(ctx context.Context, node kube.Node) error {
+	return errors.Join(s.taint(ctx, node), s.cordon(ctx, node))
 }
 
-func (s Service) cordonAndUntaint(ctx context.Context, now kube.Node) error {
-	if err := s.cordon(ctx, now); err != nil {
+func (s Service) cordonAndUntaint(ctx context.Context, node kube.Node) error {
+	if err := s.cordon(ctx, node); err != nil {
 		return err
 	}
-	return s.untaint(ctx, now)
+	return s.untaint(ctx, node)
 }
 
 // TaintStep taints a drained node before its first change.
@@ -195,7 +201,7 @@ func (s Service) tryStep(id, summary string, apply func(context.Context, kube.No
 	}
 }
 
-// KeepCordonedDuring wraps the verification steps so that, if somebody uncordons the node, it is
+// KeepCordonedDuring wraps the verification steps so that, if the node is uncordoned, it is
 // cordoned again at the next poll. Each poll also observes the pods, so that the time they must
 // stay ready overlaps with these steps.
 func (s Service) KeepCordonedDuring(steps []lifecycle.Step) {
@@ -228,8 +234,8 @@ func (s Service) KeepCordonedDuring(steps []lifecycle.Step) {
 	}
 }
 
-func (s Service) watchVerification(ctx context.Context, now kube.Node) error {
-	if err := s.keepCordoned(ctx, now); err != nil {
+func (s Service) watchVerification(ctx context.Context, node kube.Node) error {
+	if err := s.keepCordoned(ctx, node); err != nil {
 		return err
 	}
 	if s.Stability == nil {
@@ -240,14 +246,14 @@ func (s Service) watchVerification(ctx context.Context, now kube.Node) error {
 
 // keepCordoned confirms the reservation before it changes the Node, because another job may have
 // returned the node to service while the API server was unreachable.
-func (s Service) keepCordoned(ctx context.Context, now kube.Node) error {
-	if now.Unschedulable && !workload.HasUnverifiedTaint(now) {
+func (s Service) keepCordoned(ctx context.Context, node kube.Node) error {
+	if node.Unschedulable && !workload.HasUnverifiedTaint(node) {
 		return nil
 	}
 	if err := s.ConfirmReservation(ctx); err != nil {
 		return err
 	}
-	return s.cordonAndUntaint(ctx, now)
+	return s.cordonAndUntaint(ctx, node)
 }
 
 // ReturnStep returns the node to service. The step must follow all actions and checks, so that a
@@ -265,35 +271,38 @@ func (s Service) ReturnStep(before step.Check) lifecycle.Step {
 		Precondition: before,
 		Do: func(ctx context.Context) error {
 			isMissing := s.Node.Machine.Node.Role.InKubernetes()
-			err := s.change(ctx, step.SettleTimeout, func(ctx context.Context, now kube.Node) error {
+			err := s.change(ctx, step.SettleTimeout, func(ctx context.Context, node kube.Node) error {
 				isMissing = false
-				return s.returnVerified(ctx, now)
+				return s.returnVerified(ctx, node)
 			})
-			if err == nil && isMissing {
+			if err != nil {
+				return err
+			}
+			if isMissing {
 				return lifecycle.NotFound.Errorf("the node is not in Kubernetes; restart its kubelet")
 			}
-			return err
+			return nil
 		},
 	}
 }
 
 // returnVerified removes only our own cordon (I8). Any other cordon is an error, unless an operator
 // has requested it.
-func (s Service) returnVerified(ctx context.Context, now kube.Node) error {
-	owner := kube.CordonedBy(now)
+func (s Service) returnVerified(ctx context.Context, node kube.Node) error {
+	owner := kube.CordonedBy(node)
 	isOurs := false
 	if owner != "" {
 		isOurs = owner == s.Node.CordonedByRun || s.OwnsCordon(ctx, owner)
 	}
-	if !isOurs && HasCordonOfRun(now) {
+	if !isOurs && HasCordonOfRun(node) {
 		return lifecycle.Precondition.Errorf(
 			"the node stays cordoned, because run %s has not finished its work on it; continue that run's job", owner)
 	}
 
-	if err := s.untaint(ctx, now); err != nil {
+	if err := s.untaint(ctx, node); err != nil {
 		return err
 	}
-	if !isOurs && now.Unschedulable {
+	if !isOurs && node.Unschedulable {
 		lifecycle.SetStepWarning(ctx, s.name()+" stays cordoned at an operator's request")
 		return nil
 	}
@@ -312,14 +321,14 @@ func (s Service) TryTaint(ctx context.Context) {
 
 // Undo removes the taint and the cordon of a disruption from a node that needs no verification.
 func (s Service) Undo(ctx context.Context) error {
-	return s.change(ctx, step.SettleTimeout, func(ctx context.Context, now kube.Node) error {
-		if err := s.untaint(ctx, now); err != nil {
+	return s.change(ctx, step.SettleTimeout, func(ctx context.Context, node kube.Node) error {
+		if err := s.untaint(ctx, node); err != nil {
 			return err
 		}
-		if !now.Unschedulable {
+		if !node.Unschedulable {
 			return nil
 		}
-		if owner := kube.CordonedBy(now); s.OwnsCordon(ctx, owner) {
+		if owner := kube.CordonedBy(node); s.OwnsCordon(ctx, owner) {
 			return s.uncordon(ctx, owner)
 		}
 		lifecycle.SetStepWarning(ctx, s.name()+" stays cordoned: this run did not cordon it")
@@ -330,18 +339,18 @@ func (s Service) Undo(ctx context.Context) error {
 // HandOverToOperator replaces the taint and the cordon of a disruption with an operator-requested
 // cordon, like the one that a drain leaves.
 func (s Service) HandOverToOperator(ctx context.Context) error {
-	return s.change(ctx, step.SettleTimeout, func(ctx context.Context, now kube.Node) error {
-		if !HasCordonOrTaintOfRun(now) {
+	return s.change(ctx, step.SettleTimeout, func(ctx context.Context, node kube.Node) error {
+		if !HasCordonOrTaintOfRun(node) {
 			return nil
 		}
 		opts := s.Node.kubeOptions(kube.WithOwner(unlockPrefix + step.RunID(ctx)))
-		if HasCordonOfRun(now) {
+		if HasCordonOfRun(node) {
 			opts = append(opts, kube.AnyOwner())
 		}
 		if err := kube.Cordon(ctx, s.Node.API, s.name(), opts...); err != nil {
 			return err
 		}
 		lifecycle.SetStepWarning(ctx, s.name()+" stays cordoned: uncordon it once it is healthy")
-		return s.untaint(ctx, now)
+		return s.untaint(ctx, node)
 	})
 }
