@@ -252,14 +252,15 @@ func (s *search) keepFilesOfFlags(ctx context.Context, p pod) {
 		seen := map[string]bool{}
 		for _, arg := range c.arguments() {
 			if name, _ := c.hostPath(arg.path); arg.flag == "encryption-provider-config" {
-				s.keep(ctx, name, !isKeyless(s.read(ctx, name).data))
+				mayHaveKeys := !isKeyless(s.read(ctx, name).data)
+				s.keepFile(ctx, name, mayHaveKeys)
 			} else if !ignoredFlag.MatchString(arg.flag) {
 				s.keepWithReferences(ctx, c, arg.path, seen)
 			}
 		}
 		for _, m := range c.Mounts { // a pod does not start without a file that it mounts
 			if m.ReadOnly && !sharedDir.MatchString(m.source) && !programOrLog.MatchString(m.source) {
-				s.keep(ctx, m.source, false)
+				s.keep(ctx, m.source)
 			}
 		}
 	}
@@ -269,7 +270,7 @@ func (s *search) keepFilesOfFlags(ctx context.Context, p pod) {
 // file's path in the container.
 func (s *search) keepWithReferences(ctx context.Context, c container, inside string, seen map[string]bool) {
 	name, _ := c.hostPath(inside)
-	if seen[name] || !s.keep(ctx, name, false).IsSaved() {
+	if seen[name] || !s.keep(ctx, name).IsSaved() {
 		return
 	}
 	seen[name] = true
@@ -282,12 +283,21 @@ func (s *search) keepWithReferences(ctx context.Context, c container, inside str
 // only the site's changes are kept.
 func (s *search) keepPod(ctx context.Context, manifest string, p pod) {
 	isFromImage := s.isFromImage(ctx, manifest)
-	if !isFromImage && s.keep(ctx, manifest, false).IsSaved() && p.Metadata.Name != "" && len(p.Spec.Containers) > 0 {
+	isSaved := !isFromImage && s.keep(ctx, manifest).IsSaved()
+	if isSaved && p.Metadata.Name != "" && len(p.Spec.Containers) > 0 {
 		namespace := cmp.Or(p.Metadata.Namespace, "default")
 		s.found.Pods[manifest] = namespace + "/" + p.Metadata.Name + "-" + s.Machine.Node.Name
 	}
 
-	var needed []string
+	for _, name := range slices.DeleteFunc(s.listPodConfiguration(ctx, p), s.isSupplied) {
+		if !isFromImage || !s.isFromImage(ctx, name) {
+			s.keep(ctx, name)
+		}
+	}
+}
+
+// listPodConfiguration returns the configuration files that a pod mounts or names in an argument.
+func (s *search) listPodConfiguration(ctx context.Context, p pod) (needed []string) {
 	for _, v := range p.Spec.Volumes {
 		needed = append(needed, s.listConfiguration(ctx, path.Clean(v.HostPath.Path), p.isReadOnly(v.Name))...)
 	}
@@ -305,12 +315,7 @@ func (s *search) keepPod(ctx context.Context, manifest string, p pod) {
 			}
 		}
 	}
-
-	for _, name := range slices.DeleteFunc(needed, s.isSupplied) {
-		if !isFromImage || !s.isFromImage(ctx, name) {
-			s.keep(ctx, name, false)
-		}
-	}
+	return needed
 }
 
 // isFromImage reports whether a file came with the image. It requires the installation stamp,
@@ -363,7 +368,7 @@ func (s *search) listTree(ctx context.Context, dir string) []string {
 func (s *search) keepEarlierFiles(ctx context.Context) {
 	for _, name := range s.Earlier.Paths(Own, Default, Keys) {
 		name = "/" + name
-		class := s.keep(ctx, name, s.Earlier.Files[name] == Keys)
+		class := s.keepFile(ctx, name, s.Earlier.Files[name] == Keys)
 		if pod := cmp.Or(s.found.Pods[name], s.Earlier.Pods[name]); pod != "" && class.IsSaved() {
 			s.found.Pods[name] = pod
 		}
@@ -413,33 +418,37 @@ func (s *search) keepDir(ctx context.Context, name string) {
 	}
 }
 
-// keep adds a file and, if it is a link, its target. It returns the file's class, or "" if there is
-// nothing to keep.
-func (s *search) keep(ctx context.Context, name string, hasKeys bool) Class {
+// keep is keepFile for a file that is not known to hold encryption keys.
+func (s *search) keep(ctx context.Context, name string) Class { return s.keepFile(ctx, name, false) }
+
+// keepFile adds a file and, if it is a link, its target. It returns the file's class, or "" if
+// there is nothing to keep.
+func (s *search) keepFile(ctx context.Context, name string, hasKeys bool) Class {
 	if class := s.found.Files[name]; class != "" || s.isSupplied(name) || !s.read(ctx, name).isFile {
 		return class
 	}
 
-	e, class := s.read(ctx, name), Own
+	file := s.read(ctx, name)
 	s.found.Files[name] = Link // provisional, to stop the recursion on a link cycle
-	isDangling := e.target != "" && !s.keep(ctx, e.target, hasKeys).IsSaved()
+	isDangling := file.target != "" && !s.keepFile(ctx, file.target, hasKeys).IsSaved()
 	mustWithhold := false
 	if !s.MaySaveKeys {
-		mustWithhold = hasKeys || HasKeys(e.data)
+		mustWithhold = hasKeys || HasKeys(file.data)
 	}
 
+	class := Own
 	switch {
 	case mustWithhold:
 		class = Keys
-		if s.Covers(e.realPath) {
-			s.found.Files[e.realPath] = Keys
+		if s.Covers(file.realPath) {
+			s.found.Files[file.realPath] = Keys
 		}
-	case s.Covers(name):
+	case s.Covers(name): // the site's backup paths always count as its own
 	case name == superAdmin:
 		class = SuperAdmin
 	case isDangling:
 		class = Link
-	case e.isPackaged, e.isInstalled && !s.wasOwn(name):
+	case file.isPackaged, file.isInstalled && !s.wasOwn(name):
 		class = Default
 	}
 	s.found.Files[name] = class

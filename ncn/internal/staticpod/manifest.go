@@ -62,7 +62,8 @@ func (p pod) isReadOnly(volume string) bool {
 // hostPath translates a container path to a node path, using the innermost matching mount. A path
 // outside all hostPath mounts is returned unchanged.
 func (c container) hostPath(name string) (onHost string, isMounted bool) {
-	onHost, longest := name, 0
+	onHost = name
+	longest := 0
 	for _, m := range c.Mounts {
 		if target := path.Clean(m.Path); m.source != "" && isUnder(name, target) && len(target) > longest {
 			onHost = path.Join(m.source, strings.TrimPrefix(name, target))
@@ -135,22 +136,28 @@ func listReferences(data []byte) (all []string) {
 }
 
 // HasKeys reports whether data is an EncryptionConfiguration that may have keys.
-func HasKeys(data []byte) (has bool) {
+func HasKeys(data []byte) bool {
 	const kind = "EncryptionConfiguration"
+	isEncryptionConfig := false
 	if bytes.Contains(data, []byte(kind)) {
 		walk(data, func(key, value string) {
 			if key == "kind" && value == kind {
-				has = true
+				isEncryptionConfig = true
 			}
 		})
 	}
-	return has && !isKeyless(data)
+	return isEncryptionConfig && !isKeyless(data)
 }
 
 var secretField = regexp.MustCompile(`\bsecret["']?\s*:`) // also in a comment
 
 // isKeyless reports whether an EncryptionConfiguration has only providers without local keys.
-func isKeyless(data []byte) (is bool) {
-	walk(data, func(key, _ string) { is = is || key == "kms" || key == "identity" })
-	return is && !secretField.Match(data)
+func isKeyless(data []byte) bool {
+	hasKeylessProvider := false
+	walk(data, func(key, _ string) {
+		if key == "kms" || key == "identity" {
+			hasKeylessProvider = true
+		}
+	})
+	return hasKeylessProvider && !secretField.Match(data)
 }

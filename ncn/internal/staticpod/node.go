@@ -85,7 +85,9 @@ func (n *node) isTooLarge() bool { return n.size > output.MaxCollected || len(n.
 
 // parse records the output of pod-files.sh, and reports whether it is complete.
 func (n *node) parse(out string) bool {
-	name, e := "", &entry{}
+	// A "file" or "dir" line starts an entry, and the following lines describe it.
+	var name string
+	current := &entry{}
 	for line := range strings.SplitSeq(out, "\n") {
 		if n.isTooLarge() {
 			return false
@@ -98,27 +100,27 @@ func (n *node) parse(out string) bool {
 			n.kubeletFlags[flag] = value
 		case "file", "dir":
 			name = value
-			e = &entry{isFile: key == "file", isDir: key == "dir"}
-			n.entries[name] = e
+			current = &entry{isFile: key == "file", isDir: key == "dir"}
+			n.entries[name] = current
 		case "child":
-			e.children = append(e.children, path.Join(name, value))
+			current.children = append(current.children, path.Join(name, value))
 			n.size += len(name)
 		case "real":
-			e.realPath = value
+			current.realPath = value
 		case "link":
-			e.target = resolve(name, value)
+			current.target = resolve(name, value)
 			n.size += len(name)
 		case "installed":
-			e.isInstalled = true
+			current.isInstalled = true
 		case "packaged":
-			e.isPackaged = true
+			current.isPackaged = true
 		case "data":
 			var err error
-			e.data, err = base64.StdEncoding.DecodeString(value)
+			current.data, err = base64.StdEncoding.DecodeString(value)
 			if err != nil {
 				return false
 			}
-			if len(e.data) > maxFileSize {
+			if len(current.data) > maxFileSize {
 				return false
 			}
 		case "end":
