@@ -43,12 +43,12 @@ type Etcd struct {
 	Peers     func(ctx context.Context, masters []lifecycle.Node) (map[string]string, error)
 	Inventory lifecycle.Inventory
 	Machine   machine.Machine
-	Member    *Member // as of planning; see ReadRemovableMember
+	Member    *Member // the result of ReadRemovableMember during planning
 }
 
 func (e Etcd) plannedMember() etcd.Member {
 	m := etcd.Member{Name: e.Machine.Node.Name, Peer: e.Member.Peer}
-	m.ID, _ = strconv.ParseUint(e.Member.ID, 16, 64)
+	m.ID, _ = strconv.ParseUint(e.Member.ID, 16, 64) // 0 if the ID is empty
 	return m
 }
 
@@ -59,8 +59,8 @@ func (e Etcd) ReadRemovableMember(ctx context.Context) (*Member, error) {
 	if err != nil {
 		return nil, err
 	}
-	now, while := etcd.PredictTolerance(members, own)
-	m := &Member{Peer: own[0].Peer, Tolerance: now, Lowest: while[0]}
+	current, whileOut := etcd.PredictTolerance(members, own)
+	m := &Member{Peer: own[0].Peer, Tolerance: current, Lowest: whileOut[0]}
 	if own[0].Name != "" && own[0].ID != 0 {
 		m.ID = strconv.FormatUint(own[0].ID, 16)
 	}
@@ -69,13 +69,13 @@ func (e Etcd) ReadRemovableMember(ctx context.Context) (*Member, error) {
 
 // FailureTolerance returns how many members can fail now, and the minimum of that number while the
 // masters are taken out of service one at a time.
-func (e Etcd) FailureTolerance(ctx context.Context, masters []string) (now, worst int, err error) {
+func (e Etcd) FailureTolerance(ctx context.Context, masters []string) (current, worst int, err error) {
 	members, out, err := e.findMembersOfMasters(ctx, masters...)
 	if err != nil {
 		return 0, 0, err
 	}
-	now, while := etcd.PredictTolerance(members, out)
-	return now, slices.Min(while), nil
+	current, whileOut := etcd.PredictTolerance(members, out)
+	return current, slices.Min(whileOut), nil
 }
 
 // findMembersOfMasters returns all members, and the members of the given masters. A master that has
@@ -88,6 +88,7 @@ func (e Etcd) findMembersOfMasters(ctx context.Context, masters ...string) (all,
 	if all, err = e.Cluster.Members(ctx); err != nil {
 		return nil, nil, err
 	}
+
 	for _, name := range masters {
 		m, err := findMember(all, name, peers[name])
 		if errors.Is(err, lifecycle.NotFound) {
@@ -120,6 +121,7 @@ func (e Etcd) readPeerURLsOfMembers(ctx context.Context, masters []lifecycle.Nod
 	if err != nil {
 		return nil, err
 	}
+
 	peers := map[string]string{}
 	for _, m := range members {
 		isMaster := slices.ContainsFunc(masters, func(n lifecycle.Node) bool { return n.Name == m.Name })
@@ -131,9 +133,10 @@ func (e Etcd) readPeerURLsOfMembers(ctx context.Context, masters []lifecycle.Nod
 		}
 		peers[m.Name] = m.Peer
 	}
+
 	absent := slices.DeleteFunc(slices.Clone(masters), func(n lifecycle.Node) bool { return peers[n.Name] != "" })
 	if len(absent) == 1 {
-		peers[absent[0].Name] = peers[""]
+		peers[absent[0].Name] = peers[""] // an unstarted member has no name
 	}
 	return peers, nil
 }
@@ -150,6 +153,7 @@ func (e Etcd) readPeerURLs(ctx context.Context) (map[string]string, error) {
 	if e.Peers == nil {
 		return e.readPeerURLsOfMembers(ctx, masters)
 	}
+
 	peers, err := e.Peers(ctx, masters)
 	if err != nil {
 		return nil, err
@@ -264,11 +268,13 @@ func (e Etcd) CheckMemberRemoved(ctx context.Context) error {
 	switch {
 	case errors.Is(err, lifecycle.NotFound):
 		return nil
-	case err == nil && m.Name != "":
+	case err != nil:
+		return err
+	case m.Name != "":
 		refusal := lifecycle.Precondition.Errorf("the node is a member of etcd; run etcd-prepare on it first")
 		return lifecycle.WrapOption(refusal, "OpPrepareEtcd")
 	}
-	return err
+	return nil
 }
 
 // StopStep stops etcd on a node that has left the cluster.

@@ -60,7 +60,7 @@ func checkEtcdPods(ctx context.Context, api kube.API, o options) (ok bool, why s
 		return false, "", err
 	}
 
-	var bad []string
+	var problems []string
 	lost := map[string]exemptNode{}
 	for _, name := range slices.Sorted(maps.Keys(members)) {
 		lost[name], err = o.exemptLostEtcdMember(ctx, api, members[name])
@@ -68,7 +68,7 @@ func checkEtcdPods(ctx context.Context, api kube.API, o options) (ok bool, why s
 			return false, "", err
 		}
 		_, faults := countHealthyEtcdPods(members[name], cmp.Or(lost[name], exempt))
-		bad = append(bad, faults...)
+		problems = append(problems, faults...)
 	}
 	for _, c := range clusters {
 		size, err := desiredEtcdClusterSize(c)
@@ -76,10 +76,10 @@ func checkEtcdPods(ctx context.Context, api kube.API, o options) (ok bool, why s
 			return false, "", err
 		}
 		if n, _ := countHealthyEtcdPods(members[c.Name], cmp.Or(lost[c.Name], exempt)); n < size {
-			bad = append(bad, fmt.Sprintf("EtcdCluster %s has %d of %d pods running", c.Name, n, size))
+			problems = append(problems, fmt.Sprintf("EtcdCluster %s has %d of %d pods running", c.Name, n, size))
 		}
 	}
-	return len(bad) == 0, joinReasons(bad), nil
+	return len(problems) == 0, joinReasons(problems), nil
 }
 
 type etcdPodsByCluster map[string][]kube.Pod
@@ -104,17 +104,14 @@ func listEtcdMembers(ctx context.Context, api kube.API, node string) (etcdPodsBy
 	clusters := etcdPodsByCluster(groupEtcdPods(onNode.Pods))
 	for _, name := range slices.Sorted(maps.Keys(clusters)) {
 		namespace := clusters[name][0].Namespace
-		inNamespace, err := jobscope.ReadOnceForKey(
-			ctx,
-			namespace,
-			func(ctx context.Context) (etcdPodsByCluster, error) {
-				list, err := api.Pods(ctx, kube.PodQuery{Namespace: namespace})
-				if err != nil {
-					return nil, err
-				}
-				return groupEtcdPods(list.Pods), nil
-			},
-		)
+		listInNamespace := func(ctx context.Context) (etcdPodsByCluster, error) {
+			list, err := api.Pods(ctx, kube.PodQuery{Namespace: namespace})
+			if err != nil {
+				return nil, err
+			}
+			return groupEtcdPods(list.Pods), nil
+		}
+		inNamespace, err := jobscope.ReadOnceForKey(ctx, namespace, listInNamespace)
 		if err != nil {
 			return nil, err
 		}
@@ -143,8 +140,8 @@ func listPossibleEtcdPods(ctx context.Context, api kube.API) ([]kube.Pod, error)
 			return nil, err
 		}
 		for _, p := range list.Pods {
-			isCovered := q.Namespace == "" && p.Namespace == servicesNamespace // by the first list
-			if key := [2]string{p.Namespace, p.Name}; !isCovered && !isListed[key] {
+			isInFirstList := q.Namespace == "" && p.Namespace == servicesNamespace
+			if key := [2]string{p.Namespace, p.Name}; !isInFirstList && !isListed[key] {
 				isListed[key] = true
 				pods = append(pods, p)
 			}
@@ -176,6 +173,7 @@ func groupEtcdPods(pods []kube.Pod) map[string][]kube.Pod {
 // countHealthyEtcdPods counts a cluster's healthy or exempt members and describes the others.
 func countHealthyEtcdPods(pods []kube.Pod, exempt exemptNode) (count int, faults []string) {
 	isOnExemptNode := func(p kube.Pod) bool { return exempt.matchesNode(p.Node) }
+	// The member that was evicted from the exempt node may be missing or unscheduled.
 	mayMissOne := exempt.unschedulable && !slices.ContainsFunc(pods, isOnExemptNode)
 	if mayMissOne {
 		count++

@@ -99,7 +99,7 @@ func (s switchover) requestAndCheckSwitchovers(ctx context.Context) (bool, strin
 // requestSwitchover requests a switchover unless one is pending and returns the reason to wait.
 func (s switchover) requestSwitchover(ctx context.Context, c pgCluster, nodes map[string]kube.Node) (string, error) {
 	sent := s.requests[c.String()]
-	s.requests[c.String()] = sent
+	s.requests[c.String()] = sent // track the cluster even if no request is sent
 	candidates := c.switchoverCandidates(nodes)
 	if len(candidates) == 0 {
 		return "no healthy replica runs on another node that is ready and not being drained", nil
@@ -142,9 +142,10 @@ func (c pgCluster) writeFailoverKey(ctx context.Context, api kube.API, candidate
 		"labels":      c.labels, // Patroni sees only objects with its labels
 		"annotations": map[string]string{patroniLeader: c.record[patroniLeader], "member": candidate},
 	}})
-	if err == nil {
-		err = api.CreateObject(ctx, q, manifest)
+	if err != nil {
+		return false, err
 	}
+	err = api.CreateObject(ctx, q, manifest)
 	return err == nil, err
 }
 

@@ -59,6 +59,13 @@ func (f fencedStore) Put(ctx context.Context, key string, r io.Reader) error {
 	return f.Store.Put(ctx, key, ReaderWithLeaseCheck(ctx, r))
 }
 
+func (f fencedStore) Delete(ctx context.Context, key string) error {
+	if err := lifecycle.CheckLease(ctx); err != nil {
+		return err
+	}
+	return f.Store.Delete(ctx, key)
+}
+
 // fencedReader returns an error once its owner has been replaced. It checks the lease at the end of
 // the stream, so that a stale owner cannot complete an upload, and once per second, so that one
 // that resumes mid-stream stops soon.
@@ -77,13 +84,6 @@ func (f *fencedReader) Read(p []byte) (int, error) {
 		f.lastCheck = time.Now()
 	}
 	return n, err
-}
-
-func (f fencedStore) Delete(ctx context.Context, key string) error {
-	if err := lifecycle.CheckLease(ctx); err != nil {
-		return err
-	}
-	return f.Store.Delete(ctx, key)
 }
 
 type fencedKube struct{ kube.API }

@@ -44,22 +44,22 @@ func (p properties) hasFailed() bool {
 
 // ReadBaseline returns the node's present baseline.
 func ReadBaseline(ctx context.Context, m machine.Machine) (Baseline, error) {
-	s, err := ReadSample(ctx, m, Baseline{})
+	sample, err := ReadSample(ctx, m, Baseline{})
 	if err != nil {
 		return Baseline{}, err
 	}
 
-	var b Baseline
-	for _, name := range s.boot {
-		switch unit := s.units[name]; {
+	var baseline Baseline
+	for _, name := range sample.boot {
+		switch unit := sample.units[name]; {
 		case unit.isRemoved(): // It counts as new if an update installs it.
 		case unit.isRunning():
-			b.Running = append(b.Running, name)
+			baseline.Running = append(baseline.Running, name)
 		default:
-			b.Others = append(b.Others, name)
+			baseline.Others = append(baseline.Others, name)
 		}
 	}
-	return b, nil
+	return baseline, nil
 }
 
 // ReadSample returns the state of the services that start at boot, and of those that ran before.
@@ -117,8 +117,8 @@ func (s Sample) Check(earlier Sample) error {
 	}
 
 	for _, name := range slices.Concat(s.baseline.Running, s.listNew()) {
-		then, now := earlier.units[name], s.units[name]
-		if then.isRunning() && now.isRunning() && then["InvocationID"] != now["InvocationID"] {
+		before, after := earlier.units[name], s.units[name]
+		if before.isRunning() && after.isRunning() && before["InvocationID"] != after["InvocationID"] {
 			return newFault(name, "has restarted during the check")
 		}
 	}

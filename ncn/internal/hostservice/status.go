@@ -137,7 +137,7 @@ func CheckRunning(ctx context.Context, m machine.Machine, units []string, minUpt
 		}
 
 		switch unit := found[0].units[0]; {
-		case unit.state == idle:
+		case unit.state == idle: // its socket or timer will start it
 		case unit.state != running:
 			return lifecycle.Precondition.Errorf("%s ran before, but is not running; see journalctl -u %[1]s", name)
 		case unit.uptime < minUptime:

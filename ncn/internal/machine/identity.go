@@ -119,11 +119,13 @@ func (m Machine) ReadIdentityWithCommand(ctx context.Context, cmd lifecycle.Comm
 	if err != nil {
 		return Identity{}, step.MarkRunnerFailure(err)
 	}
+
 	id, cmdline, err := parseIdentity(out.Stdout)
 	if m.ReadCmdline != nil {
 		id.Booted = m.ReadCmdline(m.Node, cmdline)
 	}
-	id.HostKey, id.Certified = out.HostKey, out.HostCertified
+	id.HostKey = out.HostKey
+	id.Certified = out.HostCertified
 	return id.withoutUnsafeValues(m.Node.Name), err
 }
 
@@ -131,7 +133,8 @@ func (m Machine) ReadIdentityWithCommand(ctx context.Context, cmd lifecycle.Comm
 // Returning an error instead would make it impossible to reboot or rebuild the node.
 func (id Identity) withoutUnsafeValues(node string) Identity {
 	if !IsSafeValue(id.Booted.Image.Path) || !IsSafeValue(id.Booted.Image.Version) || !IsSafeValue(id.Booted.System) {
-		id.Booted.Image, id.Booted.System = Image{}, ""
+		id.Booted.Image = Image{}
+		id.Booted.System = ""
 	}
 	if !IsSafeValue(id.Mark.Image) {
 		id.Mark.Image = ""
@@ -162,10 +165,10 @@ const ProbeTimeout = 2 * time.Minute
 
 // QueryWithTimeout runs a read-only query with ProbeTimeout. A node that hangs is reported as
 // Unavailable.
-func QueryWithTimeout[T any](ctx context.Context, ask func(context.Context) (T, error)) (T, error) {
+func QueryWithTimeout[T any](ctx context.Context, query func(context.Context) (T, error)) (T, error) {
 	limited, cancel := context.WithTimeout(ctx, ProbeTimeout)
 	defer cancel()
-	response, err := ask(limited)
+	response, err := query(limited)
 	if err != nil && limited.Err() != nil && ctx.Err() == nil {
 		err = lifecycle.Unavailable.Errorf("no response within %v", ProbeTimeout)
 	}
@@ -188,6 +191,7 @@ func parseIdentity(out []byte) (id Identity, cmdline string, err error) {
 			*f = strings.TrimSpace(value)
 		}
 	}
+
 	if id.Installed == "" {
 		id.Installed = strings.Trim(root+"/"+id.Order, "/")
 	}
@@ -239,10 +243,10 @@ func (m Machine) CheckXNameAndUUID(id Identity) error {
 // ReadVerifiedIdentity is Inspect followed by CheckXNameAndUUID.
 func (m Machine) ReadVerifiedIdentity(ctx context.Context) (Identity, error) {
 	id, err := m.Inspect(ctx)
-	if err == nil {
-		err = m.CheckXNameAndUUID(id)
+	if err != nil {
+		return id, err
 	}
-	return id, err
+	return id, m.CheckXNameAndUUID(id)
 }
 
 // CheckIdentity returns an error unless the machine that responds is the planned one.

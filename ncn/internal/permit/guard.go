@@ -80,9 +80,9 @@ func (g *Guard) refreshNewest(ctx context.Context) (err error) {
 		return fmt.Errorf("%w: %w", ErrStoreUnreadable, err)
 	}
 
-	p := g.newest
-	isAdopted := g.AdoptedRun != "" && p.Run == g.AdoptedRun && p.Stage == Spent
-	isAsPlanned := p.Serial == g.Serial || isAdopted
+	newest := g.newest
+	isAdopted := g.AdoptedRun != "" && newest.Run == g.AdoptedRun && newest.Stage == Spent
+	isAsPlanned := newest.Serial == g.Serial || isAdopted
 	switch {
 	case g.hasSpentPermit() && !step.MayHaveBooted(ctx):
 		return overtakenBy(errLaterInstallation)
@@ -92,7 +92,7 @@ func (g *Guard) refreshNewest(ctx context.Context) (err error) {
 		return nil
 	case isAsPlanned && !step.Succeeded(ctx, stepid.Permit):
 		return nil
-	case isAsPlanned || p.Serial < g.Serial || p.Stage == Damaged:
+	case isAsPlanned || newest.Serial < g.Serial || newest.Stage == Damaged:
 		if err := g.ConfirmStore(ctx); err != nil {
 			return err
 		}
@@ -100,7 +100,7 @@ func (g *Guard) refreshNewest(ctx context.Context) (err error) {
 			"the backup store has lost or damaged the node's latest reinstallation record; " +
 				"check the store, then continue the job")
 	}
-	return overtakenBy(fmt.Errorf("%w (run %s)", errLaterPermit, p.Run))
+	return overtakenBy(fmt.Errorf("%w (run %s)", errLaterPermit, newest.Run))
 }
 
 func (g *Guard) holdsPermit() bool { return g.Grant != nil && g.newest.Run == g.Grant.Run }
@@ -108,7 +108,7 @@ func (g *Guard) holdsPermit() bool { return g.Grant != nil && g.newest.Run == g.
 // inspectNodeAfterResume inspects the node once when a run is resumed, because months may have
 // passed, and operators can install and repair nodes without a permit.
 func (g *Guard) inspectNodeAfterResume(ctx context.Context) error {
-	if e, _ := lifecycle.ExecutionFrom(ctx); !e.Resumed || g.hasSeenNode {
+	if execution, _ := lifecycle.ExecutionFrom(ctx); !execution.Resumed || g.hasSeenNode {
 		return nil
 	}
 
@@ -151,8 +151,8 @@ func (g *Guard) shouldRespond(ctx context.Context) bool {
 	return g.Installation != "" && g.NewKey == "" && !isTakenDown
 }
 
-// isLaterInstallation reports whether id belongs to an installation that somebody else has made or
-// finished.
+// isLaterInstallation reports whether id belongs to an installation that was made or finished
+// outside this run.
 func (g *Guard) isLaterInstallation(ctx context.Context, id machine.Identity) bool {
 	isOld := id.Installed == g.Installation
 	isFinishedByOther := id.Mark.Stage == files.Restored && !step.WasAttempted(ctx, stepid.Finish)
@@ -223,7 +223,7 @@ func (g *Guard) checkNodeUnchanged(ctx context.Context, p Permit) error {
 		return err
 	}
 
-	if e, _ := lifecycle.ExecutionFrom(ctx); !e.Resumed && p.Stage == Granted {
+	if execution, _ := lifecycle.ExecutionFrom(ctx); !execution.Resumed && p.Stage == Granted {
 		return nil
 	}
 	if step.Succeeded(ctx, stepid.BootScript) { // the fetch came from the run's own installer, which is waiting

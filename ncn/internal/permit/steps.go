@@ -122,12 +122,14 @@ func (g *Guard) AdoptSteps() []lifecycle.Step {
 	if g.AdoptedRun == "" {
 		return nil
 	}
+
 	spend := g.SpendStep()
 	spend.ID = "spend-earlier-permit"
 	spend.Done = g.doneAfterRefresh(func() bool { return g.newest.Serial > g.Serial })
 	if g.NewKey == "" {
 		return []lifecycle.Step{spend}
 	}
+
 	return []lifecycle.Step{{
 		ID: "earlier-host-key", Effect: lifecycle.Idempotent,
 		Summary: "store the host key " + boot.SSHKeyFingerprint(g.NewKey) + " of the system installed by run " +

@@ -59,20 +59,13 @@ func (a scriptAttempt) wasSignaled() bool {
 	return a.status == statusSIGHUP || a.status == statusSIGTERM
 }
 
-// wasStepInterrupted reports whether an earlier, interrupted owner may already have started the
-// script.
-func wasStepInterrupted(ctx context.Context) bool {
-	e, _ := lifecycle.ExecutionFrom(ctx)
-	return e.Begun
-}
-
 // IsDone implements the step's Done function.
 func (n OnNode) IsDone(ctx context.Context) (bool, error) {
-	last, err := n.waitForScriptExit(ctx, wasStepInterrupted(ctx))
+	last, err := n.waitForScriptExit(ctx, step.WasBegunWithoutResult(ctx))
 	switch {
 	case err != nil:
 		return false, err
-	case last.number > 0 && wasStepInterrupted(ctx):
+	case last.number > 0 && step.WasBegunWithoutResult(ctx):
 		err := n.verifyScriptSucceeded(ctx, last)
 		if lifecycle.KindOf(err) == lifecycle.Internal {
 			return false, nil // Do reports the failure; an error here would mean an unknown outcome
@@ -87,11 +80,11 @@ func (n OnNode) IsDone(ctx context.Context) (bool, error) {
 
 // Do runs the script and verifies its result.
 func (n OnNode) Do(ctx context.Context) error {
-	before, err := n.waitForScriptExit(ctx, wasStepInterrupted(ctx))
+	before, err := n.waitForScriptExit(ctx, step.WasBegunWithoutResult(ctx))
 	if err != nil {
 		return err
 	}
-	if before.number > 0 && wasStepInterrupted(ctx) {
+	if before.number > 0 && step.WasBegunWithoutResult(ctx) {
 		return n.verifyScriptSucceeded(ctx, before)
 	}
 
@@ -100,11 +93,14 @@ func (n OnNode) Do(ctx context.Context) error {
 		Script: readNode + "script=" + shell.Quote(wrapForShebang(injectRebootSignalTraps(n.Run))) + "\n" + runScript,
 		Args:   n.Args, Stdin: strings.NewReader("\n" + n.attemptRecordDir(ctx, before.number+1) + "\n"),
 	})
-	if kind := lifecycle.KindOf(runErr); runErr != nil && kind != lifecycle.Internal && kind != lifecycle.Unknown {
-		return runErr // nothing was run
+	kind := lifecycle.KindOf(runErr)
+	mayHaveRun := runErr == nil || kind == lifecycle.Internal || kind == lifecycle.Unknown
+	if !mayHaveRun {
+		return runErr
 	}
 
-	after, err := n.waitForScriptExit(ctx, true)
+	const mayRestart = true
+	after, err := n.waitForScriptExit(ctx, mayRestart)
 	switch {
 	case err != nil:
 		return err
@@ -124,7 +120,7 @@ const maxOutputTail = 4096
 // waitForScriptExit waits until the script is no longer running on the node and returns the last
 // attempt. With mayRestart, errors are retried, because a restarting node may reject logins and
 // kill commands.
-func (n OnNode) waitForScriptExit(ctx context.Context, mayRestart bool) (a scriptAttempt, err error) {
+func (n OnNode) waitForScriptExit(ctx context.Context, mayRestart bool) (attempt scriptAttempt, err error) {
 	err = lifecycle.Wait(ctx, "the result of "+n.Name, pollInterval, n.Timeout,
 		func(ctx context.Context) (bool, string, error) {
 			out, err := n.Exec(ctx, n.statusCommand(ctx))
@@ -136,61 +132,65 @@ func (n OnNode) waitForScriptExit(ctx context.Context, mayRestart bool) (a scrip
 			case err != nil:
 				return false, "", err
 			}
+
 			var running bool
 			head, output, _ := strings.Cut(string(out.Stdout), "\n")
-			if _, err := fmt.Sscan(head, &running, &a.number, &a.status, &a.restarted); err != nil {
+			if _, err := fmt.Sscan(head, &running, &attempt.number, &attempt.status, &attempt.restarted); err != nil {
 				return false, "", lifecycle.Unknown.Errorf("the record %.80q is damaged: check %s", head,
 					n.actionRecordsDir())
 			}
 			output = output[max(0, len(output)-maxOutputTail):]
-			a.output = strings.TrimSpace(strings.ToValidUTF8(output, "?"))
+			attempt.output = strings.TrimSpace(strings.ToValidUTF8(output, "?"))
 			return !running, "the script is still running", nil
 		})
-	return a, err
+	return attempt, err
 }
 
 // verifyScriptSucceeded returns nil if the attempt succeeded. It adds the script's output to the
 // step's message.
-func (n OnNode) verifyScriptSucceeded(ctx context.Context, a scriptAttempt) error {
+func (n OnNode) verifyScriptSucceeded(ctx context.Context, attempt scriptAttempt) error {
 	// The script may have restarted the node, which must be up again before the result is
 	// evaluated.
-	wasCutShort := a.wasSignaled() || a.status == noStatus
-	needsCheck := a.status == 0 && n.Check != ""
+	wasCutShort := attempt.wasSignaled() || attempt.status == noStatus
+	needsCheck := attempt.status == 0 && n.Check != ""
 	if wasCutShort || needsCheck {
 		if err := n.WaitUntilUp(ctx); err != nil {
-			return fmt.Errorf("%w%s", err, n.formatOutputTail(ctx, a))
+			return fmt.Errorf("%w%s", err, n.formatOutputTail(ctx, attempt))
 		}
-		again, err := n.waitForScriptExit(ctx, true)
+		const mayRestart = true
+		again, err := n.waitForScriptExit(ctx, mayRestart)
 		if err != nil {
 			return err
 		}
-		if again.number == a.number {
-			a = again
+		if again.number == attempt.number {
+			attempt = again
 		}
 	}
 
-	result := fmt.Sprintf("the script ended with status %d", a.status)
-	if a.status == noStatus {
+	result := fmt.Sprintf("the script ended with status %d", attempt.status)
+	if attempt.status == noStatus {
 		result = "the script left no exit status"
-	} else if a.wasSignaled() && a.restarted {
-		a.status, result = noStatus, "a restart of the node ended the script"
+	} else if attempt.wasSignaled() && attempt.restarted {
+		attempt.status = noStatus
+		result = "a restart of the node ended the script"
 	}
+
 	fail := func(kind lifecycle.Kind, more string) error {
-		return kind.Errorf("%s%s%s", result, more, n.formatOutputTail(ctx, a))
+		return kind.Errorf("%s%s%s", result, more, n.formatOutputTail(ctx, attempt))
 	}
 	switch {
-	case a.status == noStatus && n.Check == "":
+	case attempt.status == noStatus && n.Check == "":
 		return fail(lifecycle.Unknown,
 			", and has no check: inspect the node before you continue, which runs the script again")
-	case a.status != noStatus && a.status != 0:
+	case attempt.status != noStatus && attempt.status != 0:
 		return fail(lifecycle.Internal, "")
 	case n.Check != "":
-		if err := n.waitUntilCheckPasses(ctx, a.restarted); err != nil {
+		if err := n.waitUntilCheckPasses(ctx, attempt.restarted); err != nil {
 			return fail(lifecycle.KindOf(err), ", but "+err.Error())
 		}
 		result += ", and the check passed"
 	}
-	lifecycle.SetStepMessage(ctx, result+n.formatOutputTail(ctx, a))
+	lifecycle.SetStepMessage(ctx, result+n.formatOutputTail(ctx, attempt))
 	return nil
 }
 

@@ -82,6 +82,7 @@ func (s Script) DoOnController(ctx context.Context, run Runner) error {
 		return err
 	}
 	lifecycle.SetStepMessage(ctx, process.Tail(out.Stdout))
+
 	if s.Check == "" {
 		return nil
 	}

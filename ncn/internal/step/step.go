@@ -54,15 +54,15 @@ func SkipRestInDryRun(ctx context.Context) error {
 
 // RunID returns the ID of the current run, or "" during planning.
 func RunID(ctx context.Context) string {
-	e, _ := lifecycle.ExecutionFrom(ctx)
-	return e.Run
+	execution, _ := lifecycle.ExecutionFrom(ctx)
+	return execution.Run
 }
 
 // WasBegunWithoutResult reports whether the journal has an intent but no result for the current
 // step.
 func WasBegunWithoutResult(ctx context.Context) bool {
-	e, _ := lifecycle.ExecutionFrom(ctx)
-	return e.Begun
+	execution, _ := lifecycle.ExecutionFrom(ctx)
+	return execution.Begun
 }
 
 // WasAttempted reports whether a step of this run has any record.
@@ -72,8 +72,8 @@ func WasAttempted(ctx context.Context, id string) bool {
 
 // Succeeded reports whether a step of this run is done.
 func Succeeded(ctx context.Context, step string) bool {
-	o := journal.LastRecord(ctx, step).Outcome
-	return o == lifecycle.OutcomeDone || o == lifecycle.OutcomeUnchanged
+	outcome := journal.LastRecord(ctx, step).Outcome
+	return outcome == lifecycle.OutcomeDone || outcome == lifecycle.OutcomeUnchanged
 }
 
 // MayHaveActed reports whether a step of this run has started its effect, or has succeeded.
@@ -131,7 +131,7 @@ func MarkRunnerFailure(err error) error {
 	if lifecycle.KindOf(err) != lifecycle.Internal || errors.As(err, new(*lifecycle.ExitError)) {
 		return err
 	}
-	return fmt.Errorf("%w%.0w", err, errRunnerFailed)
+	return fmt.Errorf("%w%.0w", err, errRunnerFailed) // %.0w adds a cause without its text
 }
 
 // IsRunnerFailure reports whether the runner itself has failed. Such an error says nothing about

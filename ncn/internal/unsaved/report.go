@@ -38,19 +38,19 @@ func LocationOf(name string) string { return locationPattern.FindString(name) }
 // Rescope applies the current scope to the report of an earlier scan. A path that was skipped then
 // and is no longer covered may hold data, for example the hostPath of a pod that has been deleted.
 func (r Report) Rescope(scope Scope) Report {
-	now := Report{Scope: scope, Complete: r.Complete}
+	rescoped := Report{Scope: scope, Complete: r.Complete}
 	patterns := scope.patterns()
 	for _, l := range r.Locations {
 		if !isSkipped(patterns, l.Path) {
-			now.add(l)
+			rescoped.add(l)
 		}
 	}
 	for _, name := range slices.Concat(r.Covered, expandHomes(r.Disposable)) {
 		if !slices.Contains(patterns, name) && !isSkipped(patterns, name) {
-			now.add(Location{Path: LocationOf(name)})
+			rescoped.add(Location{Path: LocationOf(name)})
 		}
 	}
-	return now
+	return rescoped
 }
 
 // add inserts a location, unless the report already has its path.

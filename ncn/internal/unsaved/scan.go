@@ -48,6 +48,7 @@ func Scan(ctx context.Context, m machine.Machine, scope Scope) (Report, error) {
 	return report, fmt.Errorf("cannot scan the node for unsaved files: %w", err)
 }
 
+// locationLine matches "FILES BYTES PATH\tLARGEST_FILE".
 var locationLine = regexp.MustCompile(`^(\d+) (\d+) (/[^\t]+)\t(/.+)\n$`)
 
 // parseReport parses the output of unsaved.sh.
@@ -55,7 +56,8 @@ func parseReport(listing string) (r Report) {
 	// JSON would change invalid UTF-8, and the ID of an accepted loss would then never match.
 	lines := slices.Collect(strings.Lines(strings.ToValidUTF8(listing, "?")))
 	if last := len(lines) - 1; last >= 0 && lines[last] == "complete\n" {
-		lines, r.Complete = lines[:last], true
+		lines = lines[:last]
+		r.Complete = true
 	}
 
 	for _, line := range lines {
@@ -72,7 +74,8 @@ func parseReport(listing string) (r Report) {
 		}
 		r.add(l)
 		if len(r.Locations) > maxLocations {
-			r.Locations, r.Complete = r.Locations[:maxLocations], false
+			r.Locations = r.Locations[:maxLocations]
+			r.Complete = false
 		}
 	}
 	return r

@@ -11,6 +11,7 @@ import (
 func FindAbsent(ctx context.Context, m machine.Machine, paths []string) (absent []string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
+
 	var dirs []Volume
 	for _, name := range paths {
 		dirs = append(dirs, newDirectory(name, ""))
@@ -18,6 +19,7 @@ func FindAbsent(ctx context.Context, m machine.Machine, paths []string) (absent 
 	if err := locate(ctx, m, dirs); err != nil {
 		return nil, err
 	}
+
 	for _, dir := range dirs {
 		if dir.state == stateAbsent {
 			absent = append(absent, dir.Name)

@@ -36,11 +36,12 @@ func (q Query) readCatalog(ctx context.Context) (catalog, error) {
 		if err := json.Unmarshal(o.JSON, &pv); err != nil {
 			return catalog{}, lifecycle.Precondition.Errorf("cannot decode the PersistentVolume %s: %w", o.Name, err)
 		}
-		s, affinity := pv.Spec, pv.Spec.NodeAffinity.Required
-		if !slices.Contains(c.drivers, s.CSI.Driver) {
-			c.drivers = append(c.drivers, s.CSI.Driver)
+		spec := pv.Spec
+		affinity := pv.Spec.NodeAffinity.Required
+		if !slices.Contains(c.drivers, spec.CSI.Driver) {
+			c.drivers = append(c.drivers, spec.CSI.Driver)
 		}
-		if s.Local.Path != "" || s.HostPath.Path != "" || len(affinity.NodeSelectorTerms) > 0 {
+		if spec.Local.Path != "" || spec.HostPath.Path != "" || len(affinity.NodeSelectorTerms) > 0 {
 			host := affinity.requiredHost()
 			c.byHost[host] = append(c.byHost[host], listedVolume{pv, o.Meta})
 		}

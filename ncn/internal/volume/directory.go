@@ -54,6 +54,7 @@ func (q Query) listStoreDirectories(ctx context.Context, drivers []string) (dirs
 	if !slices.Contains(drivers, "driver.longhorn.io") {
 		return dirs, nil
 	}
+
 	disks, err := q.listLonghornDisks(ctx)
 	if err != nil {
 		return nil, err
@@ -84,6 +85,7 @@ func (q Query) listLonghornDisks(ctx context.Context) (paths []string, err error
 		return nil, fmt.Errorf("cannot list the node's Longhorn replicas: %w; "+
 			"check the RBAC permission to list replicas.longhorn.io", err)
 	}
+
 	for _, o := range objects {
 		var replica struct{ Spec struct{ DiskPath string } }
 		if err := json.Unmarshal(o.JSON, &replica); err != nil {

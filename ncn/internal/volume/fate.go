@@ -28,6 +28,7 @@ func (v Volume) DescribeLoss(f Fate) (loss, remedy string) {
 	if f.ErasesAll {
 		f = Fate{ErasesAll: true, IsSaved: f.IsSaved}
 	}
+
 	if v.state == stateDevice {
 		loss, remedy = v.describeLossOfDevice(f)
 	} else {
@@ -42,6 +43,7 @@ func (v Volume) DescribeLoss(f Fate) (loss, remedy string) {
 	if loss == "" {
 		return "", ""
 	}
+
 	if v.isReplica {
 		remedy = "check that other nodes have healthy copies"
 	}
@@ -76,6 +78,7 @@ func (v Volume) describeLossOfFiles(f Fate) (loss, remedy string) {
 			return !isWithin(target, v.path)
 		})
 	}
+
 	for _, name := range append([]string{v.path}, v.nested...) {
 		target := findInnermost(v.mounts, name)
 		if f.keeps(name, target) {

@@ -35,9 +35,9 @@ type Volume struct {
 	disks          []string   // all IDs of the underlying disks, if the node lists the device
 	owner          string     // set for a directory that is not a PersistentVolume
 	isReplica      bool       // a storage system may have copies on other nodes
-	users          []kube.Pod // see Users
+	users          []kube.Pod // the pods that can write to it
 	isBound        bool
-	isInUse        bool // by a pod on the node
+	isInUse        bool // a pod on the node mounts it
 	isPinned       bool // the volume belongs to this node alone
 }
 
@@ -92,6 +92,7 @@ func Find(ctx context.Context, q Query) ([]Volume, error) {
 			return nil, err
 		}
 	}
+
 	for i, v := range volumes {
 		volumes[i].disks = disk.IDsBeneath(q.Devices, v.isDevice)
 	}
@@ -144,7 +145,7 @@ func (q Query) listCandidates(ctx context.Context) (volumes []Volume, err error)
 	if err != nil {
 		return nil, err
 	}
-	object, err := q.readNodeMeta(ctx)
+	nodeMeta, err := q.readNodeMeta(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -154,7 +155,7 @@ func (q Query) listCandidates(ctx context.Context) (volumes []Volume, err error)
 		if pv.mayBeOn(n) && !pv.isDiscarded() {
 			v := newVolume(pv.meta, pv.persistentVolume, n)
 			if v.driver != "" {
-				v.finalizers = slices.DeleteFunc(slices.Clone(object.Finalizers), isBuiltInFinalizer)
+				v.finalizers = slices.DeleteFunc(slices.Clone(nodeMeta.Finalizers), isBuiltInFinalizer)
 			}
 			volumes = append(volumes, v)
 		}
@@ -168,7 +169,7 @@ func (q Query) listCandidates(ctx context.Context) (volumes []Volume, err error)
 	if err != nil {
 		return nil, fmt.Errorf("cannot list the node's pods: %w; check the API server", err)
 	}
-	podDirs := listPodDirectories(slices.Concat(pods, listEvictedPods(object.Annotations)))
+	podDirs := listPodDirectories(slices.Concat(pods, listEvictedPods(nodeMeta.Annotations)))
 	volumes = addDirectories(volumes, slices.Concat(storeDirs, podDirs))
 
 	for i, v := range volumes {
@@ -207,17 +208,18 @@ func (pv persistentVolume) isReleased() bool {
 }
 
 func (pv persistentVolume) mayBeOn(n node) bool {
-	s, affinity := pv.Spec, pv.Spec.NodeAffinity.Required
+	spec := pv.Spec
+	affinity := pv.Spec.NodeAffinity.Required
 	switch {
-	case s.Local.Path != "":
+	case spec.Local.Path != "":
 		return affinity.matches(n)
-	case s.HostPath.Path != "":
+	case spec.HostPath.Path != "":
 		if affinity.namesOnly(n) {
 			return true
 		}
-		return affinity.matches(n) && !isSystemPath(path.Clean(s.HostPath.Path))
+		return affinity.matches(n) && !isSystemPath(path.Clean(spec.HostPath.Path))
 	}
-	return s.CSI.Driver != "" && affinity.namesOnly(n) && !isNetworkDriver(s.CSI.Driver)
+	return spec.CSI.Driver != "" && affinity.namesOnly(n) && !isNetworkDriver(spec.CSI.Driver)
 }
 
 // isSystemPath reports whether a hostPath exposes the node's own system to a pod, such as a log
@@ -239,20 +241,20 @@ func isNetworkDriver(name string) bool {
 }
 
 func newVolume(meta kube.Meta, pv persistentVolume, n node) Volume {
-	s := pv.Spec
-	hasLiveClaim := s.ClaimRef.Name != "" && !pv.isReleased()
+	spec := pv.Spec
+	hasLiveClaim := spec.ClaimRef.Name != "" && !pv.isReleased()
 	v := Volume{
-		Name: meta.Name, UID: meta.UID, driver: s.CSI.Driver, handle: s.CSI.VolumeHandle,
-		isPinned: s.Local.Path != "" || s.NodeAffinity.Required.namesOnly(n),
+		Name: meta.Name, UID: meta.UID, driver: spec.CSI.Driver, handle: spec.CSI.VolumeHandle,
+		isPinned: spec.Local.Path != "" || spec.NodeAffinity.Required.namesOnly(n),
 		isBound:  pv.Status.Phase == "Bound" || hasLiveClaim,
 	}
-	if s.ClaimRef.Name != "" {
-		v.Claim = s.ClaimRef.Namespace + "/" + s.ClaimRef.Name
+	if spec.ClaimRef.Name != "" {
+		v.Claim = spec.ClaimRef.Namespace + "/" + spec.ClaimRef.Name
 	}
 	if v.driver == "" {
-		v.path = path.Join("/", cmp.Or(s.Local.Path, s.HostPath.Path))
+		v.path = path.Join("/", cmp.Or(spec.Local.Path, spec.HostPath.Path))
 	}
-	if v.driver != "" || s.VolumeMode == "Block" || isWithin(v.path, "/dev") {
+	if v.driver != "" || spec.VolumeMode == "Block" || isWithin(v.path, "/dev") {
 		v.state = stateDevice
 	}
 	return v
