@@ -59,6 +59,7 @@ func (c *Cache) lookupCredential(ctx context.Context, name string) (none lifecyc
 	case c.ttl < 0:
 		return none, lifecycle.Invalid.Errorf("the cache lifetime %v is negative: pass a positive duration", c.ttl)
 	}
+
 	return c.getOrCreateEntry(name).Get(ctx, false, "another caller's lookup",
 		func(ctx context.Context) (lifecycle.Credential, time.Time, error) {
 			requested := time.Now()
@@ -72,32 +73,34 @@ func (c *Cache) lookupCredential(ctx context.Context, name string) (none lifecyc
 func (c *Cache) getOrCreateEntry(name string) *cache.Value[lifecycle.Credential] {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	k := c.entries[name]
-	if k != nil {
-		return k
+	entry := c.entries[name]
+	if entry != nil {
+		return entry
 	}
+
 	for other, old := range c.entries {
 		if old.IsEmptyAndIdle() {
 			delete(c.entries, other)
 		}
 	}
-	k = cache.NewValue[lifecycle.Credential]()
-	c.entries[name] = k
-	return k
+	entry = cache.NewValue[lifecycle.Credential]()
+	c.entries[name] = entry
+	return entry
 }
 
 // Invalidate removes a rejected credential from the cache, so that the next lookup queries the
 // source again. The response to a request that is already in progress is not cached. If the source
 // is a [lifecycle.Invalidator], its copy is invalidated too.
 func (c *Cache) Invalidate(name string) {
-	if f, ok := c.source.(lifecycle.Invalidator); ok {
+	if source, ok := c.source.(lifecycle.Invalidator); ok {
 		// Invalidate the source first, or it could put its old secret back into this cache.
-		f.Invalidate(name)
+		source.Invalidate(name)
 	}
+
 	c.mu.Lock()
-	k := c.entries[name]
+	entry := c.entries[name]
 	c.mu.Unlock()
-	if k != nil {
-		k.Invalidate()
+	if entry != nil {
+		entry.Invalidate()
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"strconv"
 	"strings"
 	"sync/atomic"
 
@@ -15,8 +16,8 @@ import (
 // (Cray-HPE/config-framework-service, api/openapi.yaml). It calls GET
 // {gateway}/apis/cfs/v3/components/{xname}, or v2, which has the same fields in camelCase.
 //
-// The client tries v3 and then v2, and remembers
-// the version that responded. The client is safe for concurrent use.
+// The client tries v3 and then v2, and remembers the version that responded. It is safe for
+// concurrent use.
 type cfsClient struct {
 	http            *httpx.Client
 	detectedVersion atomic.Int32 // the version that responded; 0 until then
@@ -46,6 +47,7 @@ func (c *cfsClient) getComponent(ctx context.Context, xname string) (Component, 
 		return Component{}, lifecycle.Invalid.Errorf(
 			"%q is not the xname of a node: specify one such as x3000c0s7b0n0", xname)
 	}
+
 	versions := []int{3, 2}
 	if detected := c.detectedVersion.Load(); detected != 0 {
 		versions = []int{int(detected)}
@@ -66,7 +68,7 @@ func (c *cfsClient) getComponent(ctx context.Context, xname string) (Component, 
 
 func formatCFSVersions(versions []int) string {
 	if len(versions) == 1 {
-		return string(rune('0' + versions[0]))
+		return strconv.Itoa(versions[0])
 	}
 	return "3 and 2"
 }
@@ -84,6 +86,7 @@ func (c *cfsClient) getComponentViaAPIVersion(ctx context.Context, version int, 
 	} else {
 		_, err = c.http.Do(ctx, httpx.Request{Method: http.MethodGet, Path: "/v3/components/" + xname}, &response)
 	}
+
 	switch {
 	case lifecycle.KindOf(err) == lifecycle.NotFound && !isComponentNotFound(err, xname):
 		return Component{}, errNoRoute
@@ -174,11 +177,14 @@ func (c *cfsClient) SetDesired(ctx context.Context, xname, name string, enabled 
 	if _, err := c.getComponent(ctx, xname); err != nil { // detects the API version
 		return lifecycle.Wrap(err, "")
 	}
-	path, body := "/v3/components/", map[string]any{"enabled": enabled, "desired_config": name}
+
+	path := "/v3/components/"
+	body := map[string]any{"enabled": enabled, "desired_config": name}
 	if c.detectedVersion.Load() == 2 {
-		path, body = "/v2/components/", map[string]any{"enabled": enabled, "desiredConfig": name}
+		path = "/v2/components/"
+		body = map[string]any{"enabled": enabled, "desiredConfig": name}
 	}
-	_, err := c.http.Do(ctx, httpx.Request{Method: http.MethodPatch, Path: path + xname, JSON: body, Repeatable: true},
-		nil)
+	request := httpx.Request{Method: http.MethodPatch, Path: path + xname, JSON: body, Repeatable: true}
+	_, err := c.http.Do(ctx, request, nil)
 	return lifecycle.Wrap(err, "")
 }

@@ -31,6 +31,10 @@ func (c Chain) Credential(ctx context.Context, name string) (lifecycle.Credentia
 }
 
 func (c Chain) lookupCredential(ctx context.Context, name string) (none lifecycle.Credential, err error) {
+	if len(c) == 0 {
+		return none, lifecycle.Invalid.Errorf("the chain has no source: add one")
+	}
+
 	var reasons []string
 	for i, source := range c {
 		if source == nil {
@@ -42,9 +46,6 @@ func (c Chain) lookupCredential(ctx context.Context, name string) (none lifecycl
 		}
 		reasons = append(reasons, fmt.Sprintf("%d. %v", i+1, err))
 	}
-	if len(c) == 0 {
-		return none, lifecycle.Invalid.Errorf("the chain has no source: add one")
-	}
 	return none, lifecycle.NotFound.Errorf("none of %d sources has %.100q; store it in one of them: %s", len(c), name,
 		strings.Join(reasons, "; "))
 }
@@ -52,8 +53,8 @@ func (c Chain) lookupCredential(ctx context.Context, name string) (none lifecycl
 // Invalidate removes the credential from every source that caches credentials.
 func (c Chain) Invalidate(name string) {
 	for _, source := range c {
-		if f, ok := source.(lifecycle.Invalidator); ok {
-			f.Invalidate(name)
+		if invalidator, ok := source.(lifecycle.Invalidator); ok {
+			invalidator.Invalidate(name)
 		}
 	}
 }

@@ -10,7 +10,7 @@ import (
 
 // checks returns the checks that CSM adds to the built-in ones.
 func (p *plugin) checks(site *ncn.Site) (table []ncn.Check) {
-	const must, may = ncn.Mandatory, ncn.Waivable
+	const mandatory, waivable = ncn.Mandatory, ncn.Waivable
 	var (
 		masters = []lifecycle.Role{lifecycle.Master}
 		workers = []lifecycle.Role{lifecycle.Worker}
@@ -20,10 +20,13 @@ func (p *plugin) checks(site *ncn.Site) (table []ncn.Check) {
 		"cfs-configuration", "image-role", "dvs-removal", "etcd-clusters", "hooks", "docs-package", "spire-script",
 		"ceph-images", "release-upgrade",
 	}
+
 	addFor := func(reason string, ops ...ncn.Op) func(ncn.CheckStage, []ncn.Check) {
 		return func(before ncn.CheckStage, rows []ncn.Check) {
 			for _, c := range rows {
-				c.Before, c.Ops, c.OpsReason = before, ops, reason
+				c.Before = before
+				c.Ops = ops
+				c.OpsReason = reason
 				c.ClusterWide = slices.Contains(clusterWide, c.Name)
 				table = append(table, c)
 			}
@@ -35,47 +38,52 @@ func (p *plugin) checks(site *ncn.Site) (table []ncn.Check) {
 	forShutdowns := addFor("a drain leaves the node running", slices.DeleteFunc(ncn.Ops(), hasNoShutdown)...)
 
 	forImages(ncn.Planning, []ncn.Check{
-		{Name: "image-release", Waiver: may, Run: ifChoosesImage(p.checkImageIsNotOlder)},
+		{Name: "image-release", Waiver: waivable, Run: ifChoosesImage(p.checkImageIsNotOlder)},
 		{
 			Name:   "image-role",
-			Waiver: may,
+			Waiver: waivable,
 			Roles:  slices.Concat(masters, workers),
 			Run:    ifChoosesImage(p.checkImageRole),
 		},
-		{Name: "dvs-removal", Waiver: may, Roles: workers, Run: ifChoosesImage(p.checkImageKeepsDVS)},
-		{Name: "etcd-clusters", Waiver: must, Roles: masters, Run: ifChoosesImage(p.checkNoLegacyEtcdClusters)},
+		{Name: "dvs-removal", Waiver: waivable, Roles: workers, Run: ifChoosesImage(p.checkImageKeepsDVS)},
+		{Name: "etcd-clusters", Waiver: mandatory, Roles: masters, Run: ifChoosesImage(p.checkNoLegacyEtcdClusters)},
 	})
 	forRebuilds(ncn.Planning, []ncn.Check{
-		{Name: "hooks", Waiver: may, Roles: workers, Run: ifErases(checkNoCustomArgoHooks)},
-		{Name: "docs-package", Waiver: may, Roles: masters, Run: ifErases(p.checkDocsPackageAvailable)},
-		{Name: "spire-script", Waiver: must, Roles: storage, Run: ifErases(checkMasterHasSpireScript)},
-		{Name: "ceph-images", Waiver: must, Roles: storage, Run: ifErases(checkCephImagesNotLocal)},
+		{Name: "hooks", Waiver: waivable, Roles: workers, Run: ifErases(checkNoCustomArgoHooks)},
+		{Name: "docs-package", Waiver: waivable, Roles: masters, Run: ifErases(p.checkDocsPackageAvailable)},
+		{Name: "spire-script", Waiver: mandatory, Roles: storage, Run: ifErases(checkMasterHasSpireScript)},
+		{Name: "ceph-images", Waiver: mandatory, Roles: storage, Run: ifErases(checkCephImagesNotLocal)},
 	})
+
 	servers := []ncn.Check{
-		{Name: waiveDVS, Waiver: may, Roles: workers, Run: p.checkDVSCapacity,
+		{Name: waiveDVS, Waiver: waivable, Roles: workers, Run: p.checkDVSCapacity,
 			Summary: "enough other workers serve DVS, if the node does"},
-		{Name: waiveISCSITargets, Waiver: may, Roles: workers, Run: p.checkISCSICapacity,
+		{Name: waiveISCSITargets, Waiver: waivable, Roles: workers, Run: p.checkISCSICapacity,
 			Summary: "enough other workers serve iSCSI, if the node does"},
-		{Name: waiveISCSIClients, Waiver: may, Roles: workers, Run: p.checkISCSIClientsCanFailOver,
+		{Name: waiveISCSIClients, Waiver: waivable, Roles: workers, Run: p.checkISCSIClientsCanFailOver,
 			Summary: "all iSCSI clients can tolerate the loss of the node"},
 	}
 	forShutdowns(ncn.Planning, servers)
 	forShutdowns(ncn.Shutdown, servers)
+
 	if p.BSS != nil {
-		forRebuilds(
-			ncn.Planning,
-			[]ncn.Check{{Name: "release-upgrade", Waiver: may, Run: ifErases(p.checkPreparedForRelease)}},
-		)
+		forRebuilds(ncn.Planning, []ncn.Check{
+			{Name: "release-upgrade", Waiver: waivable, Run: ifErases(p.checkPreparedForRelease)},
+		})
 	}
 	if p.CFS != nil {
-		notFailed := ncn.Check{Name: "cfs-failed", Waiver: may, Run: p.checkCFSNotFailed,
+		notFailed := ncn.Check{Name: "cfs-failed", Waiver: waivable, Run: p.checkCFSNotFailed,
 			Summary: "the node's CFS configuration has not failed"}
-		isIdle := ncn.Check{Name: "cfs-idle", Waiver: may, Run: p.checkCFSIdle, Timeout: configurationTimeout(site),
-			Summary: "CFS is not configuring the node"}
-		forRebuilds(
-			ncn.Planning,
-			[]ncn.Check{{Name: "cfs-configuration", Waiver: must, Run: p.checkConfigurationExists}},
-		)
+		isIdle := ncn.Check{
+			Name:    "cfs-idle",
+			Waiver:  waivable,
+			Run:     p.checkCFSIdle,
+			Timeout: configurationTimeout(site),
+			Summary: "CFS is not configuring the node",
+		}
+		forRebuilds(ncn.Planning, []ncn.Check{
+			{Name: "cfs-configuration", Waiver: mandatory, Run: p.checkConfigurationExists},
+		})
 		forShutdowns(ncn.Planning, []ncn.Check{notFailed})
 		forShutdowns(ncn.Disruption, []ncn.Check{isIdle, notFailed})
 	}

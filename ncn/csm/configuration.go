@@ -1,7 +1,6 @@
 package csm
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -71,6 +70,12 @@ func (p *plugin) readComponent(ctx context.Context, node lifecycle.Node) (Compon
 	return c, err
 }
 
+// Values for the last argument of setDesired.
+const (
+	cfsEnabled  = true  // configure the node now
+	cfsDisabled = false // configure it after its next boot
+)
+
 // setDesired updates the node's component if necessary and reads it back to verify the change.
 func (p *plugin) setDesired(ctx context.Context, node lifecycle.Node, name string, enabled bool) error {
 	isSet := func() (bool, error) {
@@ -139,18 +144,19 @@ func (p *plugin) checkCFSNotFailed(ctx context.Context, t ncn.Task) error {
 	if t.Broken || isWaived(t, waiveConfigured) {
 		return nil
 	}
-	c, err := p.readComponent(ctx, t.Node)
+	component, err := p.readComponent(ctx, t.Node)
 	// Planning ignores the error, because the run waits for CFS later.
 	if err != nil && t.Before == ncn.Disruption {
 		return err
 	}
-	mayBeFixed := cmp.Or(t.Spec.Configuration, c.Desired) != c.Desired
-	if c.Desired == "" || c.Status != FailedConfig || mayBeFixed {
+
+	mayBeFixed := t.Spec.Configuration != "" && t.Spec.Configuration != component.Desired
+	if component.Desired == "" || component.Status != FailedConfig || mayBeFixed {
 		return nil
 	}
 	return ncn.Permanent(fmt.Errorf(
 		"%w; to try again at the next boot: cray cfs components update %s --enabled false --error-count 0",
-		errConfigurationFailed(t.Node, c), t.Node.XName))
+		errConfigurationFailed(t.Node, component), t.Node.XName))
 }
 
 // checkCFSIdle fails while CFS is configuring a node that is in service.
@@ -158,16 +164,20 @@ func (p *plugin) checkCFSIdle(ctx context.Context, t ncn.Task) error {
 	if t.Broken || isWaived(t, waiveConfigured) {
 		return nil
 	}
-	c, err := p.readComponent(ctx, t.Node)
+	component, err := p.readComponent(ctx, t.Node)
 	switch {
 	case lifecycle.KindOf(err).Temporary():
 		return err
 	case err != nil:
 		return ncn.Permanent(err)
-	case c.Desired == "":
+	case component.Desired == "":
 		return nil
-	case c.Enabled && c.Status == Configuring:
-		return lifecycle.Precondition.Errorf("its configuration %s is pending; %s", c.Desired, adviceForCFS(t.Node))
+	case component.Enabled && component.Status == Configuring:
+		return lifecycle.Precondition.Errorf(
+			"its configuration %s is pending; %s",
+			component.Desired,
+			adviceForCFS(t.Node),
+		)
 	}
 	return nil
 }
@@ -179,13 +189,14 @@ func (p *plugin) isConfiguredAfterBoot(ctx context.Context, t ncn.Task) (bool, e
 	if t.Node.Role != lifecycle.Storage || !isRebuilt || t.Spec.Configuration != "" || p.BSS == nil {
 		return true, nil
 	}
+
 	image := t.Outline.To
 	if image.Path == "" {
-		e, err := p.BSS.Get(ctx, t.Node.XName)
+		entry, err := p.BSS.Get(ctx, t.Node.XName)
 		if err != nil {
 			return false, err
 		}
-		image = parseBootSettings(e.Params).Image
+		image = parseBootSettings(entry.Params).Image
 	}
 	return !isOldImage(image), nil
 }
@@ -195,21 +206,22 @@ func (p *plugin) disableCFS(t ncn.Task) []lifecycle.Step {
 		return nil
 	}
 	site := t.Host.Site()
-	return wait{"CFS", adviceForCFS(t.Node), servicesTimeout(site)}.step(site,
+	w := wait{what: "CFS", advice: adviceForCFS(t.Node), timeout: servicesTimeout(site)}
+	return w.step(site,
 		lifecycle.Step{
 			Effect:  lifecycle.Idempotent,
 			Summary: "disable " + t.Node.Name + " in CFS until its next boot",
 			Help:    "Check CFS. To continue without CFS, waive configured.",
 		},
 		func(ctx context.Context) (bool, string, error) {
-			c, err := p.readComponent(ctx, t.Node)
+			component, err := p.readComponent(ctx, t.Node)
 			if err != nil {
 				return false, "", err
 			}
-			if c.Desired == "" {
+			if component.Desired == "" {
 				return true, "", nil
 			}
-			err = p.setDesired(ctx, t.Node, c.Desired, false)
+			err = p.setDesired(ctx, t.Node, component.Desired, cfsDisabled)
 			return err == nil, "", err
 		})
 }
@@ -231,11 +243,11 @@ func (e earlyCFSDisabling) Plan(ctx context.Context, t ncn.Task) (json.RawMessag
 	if err != nil {
 		return nil, err
 	}
-	c, err := e.readComponent(ctx, t.Node)
+	component, err := e.readComponent(ctx, t.Node)
 	if err != nil {
 		return nil, err
 	}
-	if !c.Enabled || !isConfigured {
+	if !component.Enabled || !isConfigured {
 		return nil, ncn.NotNeeded
 	}
 	return nil, nil
@@ -265,14 +277,14 @@ func (e earlyCFSDisabling) Steps(t ncn.Task, _ json.RawMessage) (steps, final []
 				return nil
 			}
 
-			c, err := e.readComponent(ctx, t.Node)
+			component, err := e.readComponent(ctx, t.Node)
 			if err != nil {
 				return err
 			}
-			if c.Desired == "" {
+			if component.Desired == "" {
 				return nil
 			}
-			return e.setDesired(ctx, t.Node, c.Desired, true)
+			return e.setDesired(ctx, t.Node, component.Desired, cfsEnabled)
 		},
 	}}
 }
@@ -295,13 +307,13 @@ func (p *plugin) setDesiredConfiguration(t ncn.Task) []lifecycle.Step {
 		Done: func(ctx context.Context) (bool, error) {
 			// After an installation, only the reinstalled node's cfs-state-reporter may enable the
 			// component.
-			c, err := p.readComponent(ctx, t.Node)
+			component, err := p.readComponent(ctx, t.Node)
 			if err != nil {
 				return false, err
 			}
-			return c.Desired == name && followsInstallation(t), nil
+			return component.Desired == name && followsInstallation(t), nil
 		},
-		Do: func(ctx context.Context) error { return p.setDesired(ctx, t.Node, name, true) },
+		Do: func(ctx context.Context) error { return p.setDesired(ctx, t.Node, name, cfsEnabled) },
 	}}
 }
 
@@ -320,22 +332,23 @@ func (p *plugin) waitUntilConfigured(t ncn.Task) []lifecycle.Step {
 			Help:    "Check the CFS session log, and configure the node again.",
 		},
 		func(ctx context.Context) (bool, string, error) {
-			c, err := p.readComponent(ctx, t.Node)
+			component, err := p.readComponent(ctx, t.Node)
 			if err != nil {
 				return false, "", err
 			}
 
 			switch {
-			case c.Desired == "":
+			case component.Desired == "":
 				return true, "", nil
-			case !c.Enabled && t.Outline.UpToDate && !t.Outline.Continues: // prerequisites.sh disables all nodes
+			case !component.Enabled && t.Outline.UpToDate && !t.Outline.Continues: // prerequisites.sh disables all nodes
 				return true, "", nil
-			case !c.Enabled:
+			case !component.Enabled:
 				return false, "its cfs-state-reporter, which needs spire-agent, has not enabled it yet", nil
-			case c.Status == FailedConfig:
-				return false, "", errConfigurationFailed(t.Node, c)
+			case component.Status == FailedConfig:
+				return false, "", errConfigurationFailed(t.Node, component)
 			default:
-				return c.Status == FullyConfigured, "its configuration " + c.Desired + " is " + string(c.Status), nil
+				reason := "its configuration " + component.Desired + " is " + string(component.Status)
+				return component.Status == FullyConfigured, reason, nil
 			}
 		})
 }

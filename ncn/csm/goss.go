@@ -47,6 +47,7 @@ func (g goss) Run(ctx context.Context, t ncn.Task, suite string) ([]ncn.Test, er
 	if err != nil {
 		return nil, err
 	}
+
 	cmd := scripts.Command("csm.validate", suite)
 	cmd.ReadOnly = true
 	cmd.Stdin = strings.NewReader(password.Reveal() + "\n")
@@ -85,8 +86,12 @@ func readSwitchPassword(ctx context.Context, m machine) (lifecycle.Secret, error
 	if errors.Is(err, lifecycle.NotFound) {
 		return lifecycle.Secret{}, nil
 	}
-	if err == nil && strings.ContainsAny(c.Password.Reveal(), "\n\x00") {
-		err = lifecycle.Invalid.Errorf("the password of %s contains a newline or NUL; correct it", SwitchAdmin)
+	if err != nil {
+		return c.Password, err
 	}
-	return c.Password, err
+	if strings.ContainsAny(c.Password.Reveal(), "\n\x00") {
+		return c.Password, lifecycle.Invalid.Errorf("the password of %s contains a newline or NUL; correct it",
+			SwitchAdmin)
+	}
+	return c.Password, nil
 }

@@ -30,10 +30,17 @@ type gossResponse struct {
 	} `json:"summary"`
 }
 
+// Values of gossResult.Result.
+const (
+	gossPassed  = 0
+	gossFailed  = 1
+	gossSkipped = 2
+)
+
 type gossResult struct {
 	Successful *bool           `json:"successful"`
 	Skipped    bool            `json:"skipped"`
-	Result     int             `json:"result"` // 0 passed, 1 failed, 2 skipped
+	Result     int             `json:"result"`
 	Title      string          `json:"title"`
 	Type       string          `json:"resource-type"`
 	ID         string          `json:"resource-id"`
@@ -49,29 +56,30 @@ type gossResult struct {
 // parseGoss parses the JSON output of goss. It redacts the secret from messages before truncating
 // them, so that no part of the secret survives.
 func parseGoss(text []byte, secret lifecycle.Secret) ([]ncn.Test, error) {
-	var a gossResponse
+	var response gossResponse
 	fail := func(format string, args ...any) ([]ncn.Test, error) {
 		return nil, lifecycle.Internal.Errorf("this is not the output of goss: "+format, args...)
 	}
 	if len(text) > maxOutputSize {
 		return fail("it has more than %d bytes", maxOutputSize)
 	}
-	if err := json.Unmarshal(bytes.TrimSpace(text), &a); err != nil {
+	if err := json.Unmarshal(bytes.TrimSpace(text), &response); err != nil {
 		// The decoder's error is omitted because it could quote the secret.
 		return fail("no JSON, or JSON with another structure")
 	}
 
 	switch {
-	case a.Summary == nil || a.Summary.Count == nil || a.Summary.Failed == nil:
+	case response.Summary == nil || response.Summary.Count == nil || response.Summary.Failed == nil:
 		return fail("it has no summary")
-	case len(a.Results) > maxTests:
-		return fail("it has %d tests", len(a.Results))
-	case *a.Summary.Count != len(a.Results):
-		return fail("its summary counts %d tests, but it has %d", *a.Summary.Count, len(a.Results))
+	case len(response.Results) > maxTests:
+		return fail("it has %d tests", len(response.Results))
+	case *response.Summary.Count != len(response.Results):
+		return fail("its summary counts %d tests, but it has %d", *response.Summary.Count, len(response.Results))
 	}
+
 	var tests []ncn.Test
 	failed := 0
-	for _, r := range a.Results {
+	for _, r := range response.Results {
 		if r.Successful == nil {
 			return fail("a test does not say whether it was successful")
 		}
@@ -81,22 +89,22 @@ func parseGoss(text []byte, secret lifecycle.Secret) ([]ncn.Test, error) {
 		}
 		tests = append(tests, t)
 	}
-	if failed < *a.Summary.Failed {
-		return fail("its summary counts %d failed tests, but it has %d", *a.Summary.Failed, failed)
+	if failed < *response.Summary.Failed {
+		return fail("its summary counts %d failed tests, but it has %d", *response.Summary.Failed, failed)
 	}
 	return tests, nil
 }
 
-func (r gossResult) toTest(clean func(string) string) ncn.Test {
+func (r gossResult) toTest(redact func(string) string) ncn.Test {
 	parts := make([]string, 0, 3)
 	for _, part := range []string{r.Type, r.ID, r.Property} {
-		if part = printable.SanitizeLine(clean(part), maxResource); part != "" {
+		if part = printable.SanitizeLine(redact(part), maxResource); part != "" {
 			parts = append(parts, part)
 		}
 	}
 
 	t := ncn.Test{
-		Title:    printable.SanitizeLine(clean(r.Title), maxTitle),
+		Title:    printable.SanitizeLine(redact(r.Title), maxTitle),
 		Resource: printable.SanitizeLine(strings.Join(parts, ": "), maxResource),
 		Duration: lifecycle.Duration(max(0, r.Duration)),
 	}
@@ -104,25 +112,25 @@ func (r gossResult) toTest(clean func(string) string) ncn.Test {
 		t.Title = t.Resource
 	}
 
-	broken := len(r.Err) > 0 && string(r.Err) != "null"
-	t.Skipped = r.Skipped || r.Result == 2
-	t.Passed = *r.Successful && r.Result == 0 && !t.Skipped && !broken
-	if broken || !*r.Successful || r.Result == 1 { // any sign of failure overrides "skipped"
+	hasError := len(r.Err) > 0 && string(r.Err) != "null"
+	t.Skipped = r.Skipped || r.Result == gossSkipped
+	t.Passed = *r.Successful && r.Result == gossPassed && !t.Skipped && !hasError
+	if hasError || !*r.Successful || r.Result == gossFailed { // any sign of failure overrides "skipped"
 		t.Skipped = false
 	}
 	if t.Failed() {
-		t.Message = r.failureMessage(clean)
+		t.Message = r.failureMessage(redact)
 	}
 	return t
 }
 
-func (r gossResult) failureMessage(clean func(string) string) string {
-	var err string
-	if json.Unmarshal(r.Err, &err) != nil {
-		err = ""
+func (r gossResult) failureMessage(redact func(string) string) string {
+	var errText string
+	if json.Unmarshal(r.Err, &errText) != nil {
+		errText = ""
 	}
-	for _, s := range []string{r.Summary, err, r.Matcher.Message} {
-		if s = printable.SanitizeLine(clean(s), maxMessage); s != "" {
+	for _, s := range []string{r.Summary, errText, r.Matcher.Message} {
+		if s = printable.SanitizeLine(redact(s), maxMessage); s != "" {
 			return s
 		}
 	}

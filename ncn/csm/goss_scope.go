@@ -90,6 +90,7 @@ func subjectOf(suite string, test ncn.Test) testSubject {
 // are explained by other nodes being out of service. It is up to the gates to decide whether those
 // nodes block the run.
 func excuseTests(ctx context.Context, t ncn.Task, suite string, tests []ncn.Test) {
+	// Try the job's cached node list first. The full list is read only if failures remain.
 	if nodelist.Hints(ctx) != nil && !jobscope.IsPreview(ctx) {
 		excuseTestsBy(ctx, t, suite, tests, rereadLikelyOutNodes)
 	}
@@ -109,7 +110,9 @@ func rereadLikelyOutNodes(ctx context.Context, m machine, inventory []lifecycle.
 	if err != nil {
 		return nil, err
 	}
-	hints, isLikelyOut := nodelist.Hints(ctx), map[string]bool{}
+
+	hints := nodelist.Hints(ctx)
+	isLikelyOut := map[string]bool{}
 	for _, n := range inventory {
 		isLikelyOut[n.Name] = n.Role != lifecycle.Storage
 	}
@@ -133,7 +136,8 @@ func excuseTestsBy(ctx context.Context, t ncn.Task, suite string, tests []ncn.Te
 
 		subject := subjectOf(suite, test)
 		if isWaived(t, subject.waiver) {
-			tests[i].Skipped, tests[i].Message = true, "waived by "+subject.waiver+": "+test.Message
+			tests[i].Skipped = true
+			tests[i].Message = "waived by " + subject.waiver + ": " + test.Message
 			continue
 		}
 		if subject.failsFor == 0 && subject.pods == "" {
@@ -153,7 +157,8 @@ func excuseTestsBy(ctx context.Context, t ncn.Task, suite string, tests []ncn.Te
 		}
 		if len(causes) > 0 {
 			reason := printable.SanitizeLine("other nodes are out of service: "+strings.Join(causes, ", "), maxMessage)
-			tests[i].Skipped, tests[i].Message = true, reason
+			tests[i].Skipped = true
+			tests[i].Message = reason
 			lifecycle.SetStepMessage(ctx, "the test "+test.Title+" is skipped: "+reason)
 		}
 	}
@@ -170,18 +175,18 @@ func (p *plugin) skipTestsOfNextRelease(ctx context.Context, t ncn.Task, tests [
 		return nil
 	}
 
-	now, err := p.releaseOf(ctx, t.Outline.From)
+	current, err := p.releaseOf(ctx, t.Outline.From)
 	if err != nil {
 		return err
 	}
-	if now == 0 {
+	if current == 0 {
 		return nil
 	}
 	next, err := p.releaseOfNewImage(ctx, t)
 	if err != nil {
 		return err
 	}
-	if next <= now {
+	if next <= current {
 		return nil
 	}
 

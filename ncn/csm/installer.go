@@ -27,48 +27,52 @@ const (
 type installer struct{ *plugin }
 
 func (i installer) Status(ctx context.Context, node lifecycle.Node) (ncn.InstallStatus, error) {
-	e, err := i.BSS.Get(ctx, node.XName)
+	entry, err := i.BSS.Get(ctx, node.XName)
 	if err != nil {
 		return ncn.InstallStatus{}, err
 	}
-	status := ncn.InstallStatus{Next: parseBootSettings(e.Params)}
-	announced := e.CloudInit.PhoneHome
+
+	status := ncn.InstallStatus{Next: parseBootSettings(entry.Params)}
+	announced := entry.CloudInit.PhoneHome
 	for _, key := range []string{announced.ED25519, announced.ECDSA, announced.RSA} {
 		if key = strings.TrimSpace(key); key != "" {
 			status.HostKeys = append(status.HostKeys, key)
 		}
 	}
+
 	fetched, err := i.BSS.LastFetchTime(ctx, node.XName, bss.BootScript)
 	status.Fetched = max(fetched, 1) // BSS reports 0 if the script was never fetched
 	return status, err
 }
 
-func (i installer) Check(ctx context.Context, o ncn.InstallOrder) error {
-	b, err := i.readNetworkBoot(ctx, machine{o.Host.Site(), o.Node})
+func (i installer) Check(ctx context.Context, order ncn.InstallOrder) error {
+	boot, err := i.readNetworkBoot(ctx, machine{order.Host.Site(), order.Node})
 	if err != nil {
 		return err
 	}
-	if o.Image != nil {
-		if err := bss.SetImage(&b.entry, o.Node.Role, bss.Image(*o.Image)); err != nil {
+	if order.Image != nil {
+		if err := bss.SetImage(&boot.entry, order.Node.Role, bss.Image(*order.Image)); err != nil {
 			return err
 		}
 	}
-	if o.Node.Role == lifecycle.Storage {
-		if err := checkOrderKeepsOSDs(o, parseBootSettings(b.entry.Params).Image); err != nil {
+	if order.Node.Role == lifecycle.Storage {
+		if err := checkOrderKeepsOSDs(order, parseBootSettings(boot.entry.Params).Image); err != nil {
 			return err
 		}
 	}
 
-	b.installs, b.isDown, b.isPlanning = true, o.Unreachable, o.Planning
-	return b.check(ctx)
+	boot.installs = true
+	boot.isDown = order.Unreachable
+	boot.isPlanning = order.Planning
+	return boot.check(ctx)
 }
 
-func (i installer) Arm(ctx context.Context, o ncn.InstallOrder) error {
-	if !o.KeepsData {
-		return bss.ArmDiskWipe(ctx, i.BSS, o.Node.XName)
+func (i installer) Arm(ctx context.Context, order ncn.InstallOrder) error {
+	if !order.KeepsData {
+		return bss.ArmDiskWipe(ctx, i.BSS, order.Node.XName)
 	}
-	return i.updateParams(ctx, o.Node, func(params *bss.Params) error {
-		return errors.Join(params.Set(liveDir, o.ID), params.Set(resetOverlay, "1"))
+	return i.updateParams(ctx, order.Node, func(params *bss.Params) error {
+		return errors.Join(params.Set(liveDir, order.ID), params.Set(resetOverlay, "1"))
 	})
 }
 
@@ -100,28 +104,29 @@ func (i installer) updateParams(ctx context.Context, node lifecycle.Node, edit f
 
 // SetParameters follows set-bss-images-cfs-config.yaml in docs-csm. The node stays disabled in CFS
 // until it boots, so that the new configuration is not applied to the old OS installation.
-func (i installer) SetParameters(ctx context.Context, o ncn.InstallOrder) error {
-	if err := i.checkConfiguration(ctx, o.Node, o.Configuration); err != nil {
+func (i installer) SetParameters(ctx context.Context, order ncn.InstallOrder) error {
+	if err := i.checkConfiguration(ctx, order.Node, order.Configuration); err != nil {
 		return err
 	}
-	if len(o.GlobalData) > 0 { // fail before the first write if Global cannot be read
+	if len(order.GlobalData) > 0 { // fail before the first write if Global cannot be read
 		if _, err := i.BSS.Get(ctx, bss.Global); err != nil {
 			return err
 		}
 	}
-	if o.Image != nil {
-		set := func(e *bss.Entry) error { return bss.SetImage(e, o.Node.Role, bss.Image(*o.Image)) }
-		if err := bss.Update(ctx, i.BSS, o.Node.XName, set); err != nil {
+
+	if order.Image != nil {
+		set := func(e *bss.Entry) error { return bss.SetImage(e, order.Node.Role, bss.Image(*order.Image)) }
+		if err := bss.Update(ctx, i.BSS, order.Node.XName, set); err != nil {
 			return err
 		}
 	}
-	if err := i.setGlobalData(ctx, o.GlobalData); err != nil {
+	if err := i.setGlobalData(ctx, order.GlobalData); err != nil {
 		return err
 	}
-	if o.Configuration == "" {
+	if order.Configuration == "" {
 		return nil
 	}
-	return i.setDesired(ctx, o.Node, o.Configuration, false)
+	return i.setDesired(ctx, order.Node, order.Configuration, cfsDisabled)
 }
 
 func (p *plugin) setGlobalData(ctx context.Context, values map[string]any) error {
@@ -146,15 +151,19 @@ func (p *plugin) readGlobalData(ctx context.Context, key string) (any, error) {
 }
 
 func (i installer) CheckBoot(ctx context.Context, next ncn.NextBoot) error {
-	b, err := i.readNetworkBoot(ctx, machine{next.Host.Site(), next.Node})
+	boot, err := i.readNetworkBoot(ctx, machine{next.Host.Site(), next.Node})
 	if err != nil {
 		return err
 	}
-	b.installs, b.isDown, b.isPlanning = next.Installs, next.IsDown, next.Planning
+
+	boot.installs = next.Installs
+	boot.isDown = next.IsDown
+	boot.isPlanning = next.Planning
 	if !next.IsDown {
-		return b.check(ctx)
+		return boot.check(ctx)
 	}
-	if err := b.checkImage(ctx); errors.Is(err, lifecycle.Precondition) {
+	// A node that is already down is blocked only by an image that is known to be unusable.
+	if err := boot.checkImage(ctx); errors.Is(err, lifecycle.Precondition) {
 		return err
 	}
 	return nil
@@ -173,12 +182,12 @@ func (i installer) Traits(ctx context.Context, image ncn.ImageRef) (ncn.ImageTra
 }
 
 // checkFirstBoot implements [ncn.Platform].CheckFirstBoot.
-func (p *plugin) checkFirstBoot(ctx context.Context, o ncn.InstallOrder) error {
-	switch o.Node.Role {
+func (p *plugin) checkFirstBoot(ctx context.Context, order ncn.InstallOrder) error {
+	switch order.Node.Role {
 	case lifecycle.Master:
-		return p.checkNotFirstMaster(ctx, o.Node)
+		return p.checkNotFirstMaster(ctx, order.Node)
 	case lifecycle.Storage:
-		return p.checkJoinsExistingCeph(ctx, o.Node)
+		return p.checkJoinsExistingCeph(ctx, order.Node)
 	}
 	return nil
 }

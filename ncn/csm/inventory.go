@@ -1,6 +1,7 @@
 package csm
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"net/http"
@@ -67,14 +68,15 @@ func (i *slsInventory) Node(ctx context.Context, name string) (lifecycle.Node, e
 	if err := lifecycle.CheckName(name); err != nil {
 		return lifecycle.Node{}, lifecycle.Wrap(err, "")
 	}
-	k, err := i.cachedSnapshot(ctx)
+	snapshot, err := i.cachedSnapshot(ctx)
 	if err != nil {
 		return lifecycle.Node{}, lifecycle.Wrap(err, name)
 	}
-	if i, ok := k.byAlias[name]; ok {
-		return k.nodes[i], nil
+
+	if index, ok := snapshot.byAlias[name]; ok {
+		return snapshot.nodes[index], nil
 	}
-	if subRole, ok := k.otherSubRoles[name]; ok {
+	if subRole, ok := snapshot.otherSubRoles[name]; ok {
 		return lifecycle.Node{}, lifecycle.Wrap(lifecycle.NotFound.Errorf(
 			"SLS gives it the sub-role %q: only Master, Worker and Storage nodes can be maintained", subRole), name)
 	}
@@ -84,11 +86,11 @@ func (i *slsInventory) Node(ctx context.Context, name string) (lifecycle.Node, e
 
 // Nodes returns all nodes, sorted by name. An empty inventory is a NotFound error.
 func (i *slsInventory) Nodes(ctx context.Context) ([]lifecycle.Node, error) {
-	k, err := i.cachedSnapshot(ctx)
+	snapshot, err := i.cachedSnapshot(ctx)
 	if err != nil {
 		return nil, lifecycle.Wrap(err, "")
 	}
-	return slices.Clone(k.nodes), nil
+	return slices.Clone(snapshot.nodes), nil
 }
 
 func (i *slsInventory) cachedSnapshot(ctx context.Context) (*inventorySnapshot, error) {
@@ -103,8 +105,8 @@ func (i *slsInventory) fetchSnapshot(ctx context.Context) (*inventorySnapshot, t
 	if _, err := i.http.Do(ctx, r, &found); err != nil {
 		return nil, time.Time{}, err
 	}
-	k, err := i.buildSnapshot(found)
-	return k, time.Now().Add(inventoryTTL), err
+	snapshot, err := i.buildSnapshot(found)
+	return snapshot, time.Now().Add(inventoryTTL), err
 }
 
 // slsHardware holds the needed fields of an SLS entry (hms-sls, GenericHardware).
@@ -191,16 +193,10 @@ func (i *slsInventory) nodeFromHardware(h slsHardware) (lifecycle.Node, error) {
 		}
 	}
 
-	n := lifecycle.Node{
-		Name: h.firstAlias(), Role: rolesBySubRole[h.ExtraProperties.SubRole], XName: h.Xname,
-		BMC: h.firstAlias() + "-mgmt",
-	}
-	o := i.nodes[n.Name]
-	if o.Addr != "" {
-		n.Addr = o.Addr
-	}
-	if o.BMC != "" {
-		n.BMC = o.BMC
-	}
-	return n, nil
+	name := h.firstAlias()
+	override := i.nodes[name]
+	return lifecycle.Node{
+		Name: name, Role: rolesBySubRole[h.ExtraProperties.SubRole], XName: h.Xname,
+		Addr: override.Addr, BMC: cmp.Or(override.BMC, name+"-mgmt"),
+	}, nil
 }

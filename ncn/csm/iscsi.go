@@ -5,13 +5,10 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/internal/guard"
 	"github.com/ncnkit/lifecycle/internal/jobscope"
-	"github.com/ncnkit/lifecycle/internal/printable"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -141,8 +138,9 @@ func (p *plugin) logInISCSIClients(t ncn.Task) []lifecycle.Step {
 // out.
 func (p *plugin) changeSessions(t ncn.Task, request clientRequest, what string, s lifecycle.Step) []lifecycle.Step {
 	site := t.Host.Site()
-	w := wait{what, "then continue the job", servicesTimeout(site)}
-	s.Effect, s.Timeout = lifecycle.Idempotent, w.timeout+time.Minute
+	w := wait{what: what, advice: "then continue the job", timeout: servicesTimeout(site)}
+	s.Effect = lifecycle.Idempotent
+	s.Timeout = w.timeout + time.Minute
 	s.Do = func(ctx context.Context) error {
 		change := &sessionChange{plugin: p, task: t, request: request, done: map[string]bool{}}
 		return w.until(ctx, site, change.try)
@@ -167,7 +165,8 @@ type sessionChange struct {
 func (c *sessionChange) isMissingLUNs(view iscsiView) bool {
 	const longestScanPause = 4 * time.Minute // sbps-marshal sleeps for three minutes between scans
 	if view.luns != c.luns {
-		c.luns, c.lunsSince = view.luns, time.Now()
+		c.luns = view.luns
+		c.lunsSince = time.Now()
 	}
 	isSettled := time.Since(c.lunsSince) >= min(longestScanPause, servicesTimeout(c.task.Host.Site())/2)
 	if isWaived(c.task, waiveISCSITargets) && isSettled {
@@ -185,6 +184,7 @@ func (c *sessionChange) send(
 	if c.request == logOut || !needsISCSIRenewal(c.task) {
 		return sendToClients(ctx, worker, clients, request)
 	}
+
 	replies, err := sendToClients(ctx, worker, clients, logOut)
 	if err != nil {
 		return nil, err
@@ -259,7 +259,8 @@ func (c *sessionChange) evaluateMissingLUNs(ctx context.Context, view iscsiView)
 func (c *sessionChange) evaluate(
 	ctx context.Context, note string, failed, unreachable []string,
 ) (ok bool, reason string, err error) {
-	t, left := c.task, slices.Concat(failed, unreachable)
+	t := c.task
+	left := slices.Concat(failed, unreachable)
 	isVerificationOnly := t.Outline.UpToDate && !t.Outline.Continues
 	isRealRebuild := t.Op.Rebuilds() && !isVerificationOnly
 	isPartOfInstall := c.request == logOut || t.Op == ncn.OpPostRebuildKube || isRealRebuild
@@ -268,243 +269,11 @@ func (c *sessionChange) evaluate(
 	if isBlocked && !isWaived(t, waiveISCSIClients) {
 		return false, joinReasons(left) + "; " + adviceForClients, nil
 	}
+
 	message := fmt.Sprintf("nodes that have confirmed: %d%s", len(c.done), note)
 	if len(left) > 0 {
 		message += "; left out: " + joinReasons(left)
 	}
 	lifecycle.SetStepMessage(ctx, message)
 	return true, "", nil
-}
-
-// iscsiView is what the targets and HSM report about one worker's LUNs and clients.
-type iscsiView struct {
-	// clients maps each possible client to whether there is evidence that it has sessions.
-	clients map[string]bool
-	// luns is the worker's LUN count. wantedLUNs is the lowest count among the other targets in
-	// use, which all serve the same images. It is at least 1.
-	luns, wantedLUNs int
-}
-
-func (v iscsiView) names() []string { return slices.Sorted(maps.Keys(v.clients)) }
-
-// describeUnreachableClients returns the clients that have sessions but did not respond. A node
-// that is down is not included: it has no sessions and creates new ones when it boots.
-func (v iscsiView) describeUnreachableClients(replies map[string]clientReply) (unreachable []string) {
-	for _, name := range v.names() {
-		if reply, wasQueried := replies[name]; wasQueried && reply.state == "" && v.clients[name] {
-			unreachable = append(unreachable, reply.describe(name))
-		}
-	}
-	return unreachable
-}
-
-// readISCSI finds the worker's clients. Every client uses every target, so the other targets can
-// report the clients of a worker that is off. A target lists only about 100 clients; if there are
-// more, every node that sends heartbeats is assumed to have sessions.
-func (p *plugin) readISCSI(ctx context.Context, worker machine) (iscsiView, error) {
-	targets, err := readTargets(ctx, worker)
-	if err != nil {
-		return iscsiView{}, err
-	}
-	view := iscsiView{clients: map[string]bool{}, wantedLUNs: 1}
-	var lunsInUse []int
-	for _, target := range targets {
-		for _, client := range target.clients {
-			view.clients[client] = true
-		}
-		if target.name == worker.Name {
-			view.luns = target.luns
-		} else if target.luns > 0 && len(target.clients) > 0 {
-			lunsInUse = append(lunsInUse, target.luns)
-		}
-	}
-	if len(lunsInUse) > 0 {
-		view.wantedLUNs = slices.Min(lunsInUse)
-	}
-
-	isUnused, err := isISCSIUnused(ctx, worker, targets)
-	if err != nil {
-		return view, err
-	}
-	hasLUNs := slices.ContainsFunc(targets, func(t iscsiTarget) bool { return t.luns > 0 })
-	areListsComplete := hasLUNs && !slices.ContainsFunc(targets, iscsiTarget.isListFull)
-	areAllListed := isUnused || areListsComplete
-	if p.HSM == nil && areAllListed {
-		return view, nil
-	}
-	if p.HSM == nil {
-		return view, lifecycle.Precondition.Errorf("the iSCSI targets do not list all clients; set csm.Services.HSM")
-	}
-	nodes, err := p.HSM.ManagedNodes(ctx)
-	for _, n := range nodes {
-		mayBeUnlisted := n.Ready && !areAllListed
-		view.clients[n.XName] = view.clients[n.XName] || mayBeUnlisted
-	}
-	return view, err
-}
-
-// iscsiTarget is the parsed output of iscsi-target.sh. The output is empty for a worker without an
-// enabled target.
-type iscsiTarget struct {
-	name      string
-	luns      int
-	clients   []string // xnames, which resolve on a master; or initiator names of another form
-	listBytes int
-
-	hasResponded bool
-}
-
-// isListFull reports whether the kernel may have truncated the client list to one page (Linux,
-// target_show_dynamic_sessions).
-func (t iscsiTarget) isListFull() bool {
-	const pageSize, longestEntry = 4096, 225
-	return t.listBytes > pageSize-longestEntry
-}
-
-// readTargets queries all workers. An unreachable worker is treated as having no target.
-func readTargets(ctx context.Context, m machine) ([]iscsiTarget, error) {
-	targets, err := jobscope.ReadOnceInPreview(ctx, m.queryAllTargets)
-	return slices.Clone(targets), err
-}
-
-func (m machine) queryAllTargets(ctx context.Context) ([]iscsiTarget, error) {
-	workers, err := m.listRole(ctx, lifecycle.Worker)
-	if err != nil {
-		return nil, err
-	}
-	targets := make([]iscsiTarget, len(workers))
-	slots := make(chan struct{}, 16) // semaphore
-	var wg guard.Group
-	for i, worker := range workers {
-		slots <- struct{}{}
-		wg.Go(func() {
-			defer func() { <-slots }()
-			response, err := worker.query(ctx, scripts.Command("csm.iscsi-target"))
-			targets[i] = parseTarget(worker.Name, response)
-			targets[i].hasResponded = err == nil
-		})
-	}
-	wg.Wait()
-	return targets, ctx.Err()
-}
-
-func parseTarget(name, response string) iscsiTarget {
-	t := iscsiTarget{name: name}
-	for _, word := range strings.Fields(strings.ReplaceAll(response, "\x00", "")) {
-		if word == "lun" {
-			t.luns++
-			continue
-		}
-		t.clients = append(t.clients, strings.TrimPrefix(word, "iqn.2023-06.csm.iscsi:"))
-		t.listBytes += len(word) + len("\n\x00")
-	}
-	return t
-}
-
-// clientRequest is a request that a master relays to the clients.
-type clientRequest string
-
-const (
-	queryStatus clientRequest = "status" // is a login pending, and would a logout be refused?
-	logOut      clientRequest = "logout"
-	logIn       clientRequest = "login"
-)
-
-// The states that a client prints.
-const (
-	clientPending = "state=pending"
-	clientDone    = "state=done"
-)
-
-// logoutRefused is printed after the reason in a client's response to queryStatus.
-const logoutRefused = "logout=refused"
-
-// clientReply is the output of one client. The state is empty if the client has not responded.
-type clientReply struct {
-	state, lastLine string
-	refusesLogout   bool
-}
-
-func (r clientReply) describe(name string) string {
-	if r.lastLine == "" {
-		return printable.SanitizeLine(name, 100)
-	}
-	return printable.SanitizeLine(name, 100) + " (" + printable.SanitizeLine(r.lastLine, 150) + ")"
-}
-
-// sendToClients returns a reply for each client. If a master fails or cannot reach any client, the
-// next master is tried.
-func sendToClients(
-	ctx context.Context, worker machine, clients []string, request clientRequest,
-) (map[string]clientReply, error) {
-	replies := map[string]clientReply{}
-	var hosts []string
-	for _, name := range clients {
-		replies[name] = clientReply{}
-		if lifecycle.CheckName(name) == nil { // the name is untrusted: an initiator chooses its own
-			hosts = append(hosts, name)
-		}
-	}
-
-	masters, err := worker.listRole(ctx, lifecycle.Master)
-	hasWorked := false
-	for _, master := range masters {
-		if err = master.relay(ctx, worker.Name, hosts, request, replies); err != nil {
-			continue
-		}
-		hasWorked = true
-		if slices.ContainsFunc(hosts, func(name string) bool { return replies[name].state != "" }) {
-			break
-		}
-	}
-
-	if hasWorked {
-		return replies, ctx.Err()
-	}
-	return replies, err
-}
-
-// relay sends a request from a master to the clients and updates their replies.
-func (m machine) relay(
-	ctx context.Context, worker string, clients []string, request clientRequest, replies map[string]clientReply,
-) error {
-	// A batch takes two rounds of pdsh, which fit within the timeouts even if every client hangs.
-	const batchSize = 512
-	for batch := range slices.Chunk(clients, batchSize) {
-		output, err := m.relayToBatch(ctx, worker, strings.Join(batch, ","), request)
-		if err != nil {
-			return err
-		}
-
-		for line := range strings.Lines(output) {
-			name, text, _ := strings.Cut(strings.TrimSpace(line), ": ")
-			reply, isClient := replies[name]
-			switch text {
-			case clientPending, clientDone:
-				reply.state = text
-			case logoutRefused:
-				reply.refusesLogout = true
-			default:
-				reply.lastLine = text
-			}
-			if isClient {
-				replies[name] = reply
-			}
-		}
-	}
-	return nil
-}
-
-func (m machine) relayToBatch(ctx context.Context, worker, clients string, request clientRequest) (string, error) {
-	if request == queryStatus {
-		return m.query(ctx, scripts.Command("csm.iscsi-status", worker, clients))
-	}
-	const timeout = 7 * time.Minute
-	limited, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	out, err := m.run(limited, scripts.Command("csm.iscsi-change", worker, clients, string(request)))
-	if err != nil && limited.Err() != nil && ctx.Err() == nil {
-		err = lifecycle.Unavailable.Errorf("%s did not respond within %v", m.Name, timeout)
-	}
-	return string(out.Stdout), err
 }

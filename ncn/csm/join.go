@@ -45,6 +45,7 @@ func (p *plugin) renewOnFirstMaster(ctx context.Context, t ncn.Task) error {
 		lifecycle.SetStepMessage(ctx, "skipped: the inventory has no master")
 		return nil
 	}
+
 	name, err := p.readFirstMaster(ctx)
 	if err != nil {
 		return err
@@ -67,13 +68,7 @@ func (p *plugin) renewOnFirstMaster(ctx context.Context, t ncn.Task) error {
 // never uploads the certificates (node-images, kubernetes-cloudinit.sh). Uploading them separately
 // does not help, because their key would not match the one in the join command.
 func renewOrPromote(ctx context.Context, t ncn.Task, first machine) error {
-	out, err := first.run(ctx, scripts.Command("csm.renew-join"))
-	if err == nil && t.Node.Role == lifecycle.Master && strings.TrimSpace(string(out.Stdout)) != "uploaded" {
-		err = lifecycle.Precondition.Errorf("%s has not uploaded the certificates with the command's key", first.Name)
-	}
-	if err == nil {
-		err = checkCertificatesExist(ctx, t, first)
-	}
+	err := renew(ctx, t, first)
 	isFixable := errors.As(err, new(*lifecycle.ExitError)) || errors.Is(err, lifecycle.Precondition)
 	if !isFixable {
 		return err
@@ -89,6 +84,18 @@ func renewOrPromote(ctx context.Context, t ncn.Task, first machine) error {
 			err.Error(), promoteErr, first.Name)
 	}
 	return nil
+}
+
+// renew runs the first master's renewal script, and verifies the certificates that a master needs.
+func renew(ctx context.Context, t ncn.Task, first machine) error {
+	out, err := first.run(ctx, scripts.Command("csm.renew-join"))
+	if err != nil {
+		return err
+	}
+	if t.Node.Role == lifecycle.Master && strings.TrimSpace(string(out.Stdout)) != "uploaded" {
+		return lifecycle.Precondition.Errorf("%s has not uploaded the certificates with the command's key", first.Name)
+	}
+	return checkCertificatesExist(ctx, t, first)
 }
 
 // checkCertificatesExist blocks a master that would be unable to fetch the control plane

@@ -19,7 +19,7 @@ const encryptionDir = "etc/cray/kubernetes/encryption"
 func layoutOf(node lifecycle.Node) ncn.Layout {
 	keyLinks := backup.AllowLinksTo("/" + encryptionDir)
 	cephLinks := backup.AllowLinksTo("/dev", "/etc/ceph", "/var/lib/ceph")
-	l := ncn.Layout{Disks: ncn.DiskLayout{
+	layout := ncn.Layout{Disks: ncn.DiskLayout{
 		SystemMounts: []string{"/", "/run/initramfs", "/metal/recovery"},
 		VolumeGroups: []string{"metal*"},
 		Labels: []string{
@@ -30,7 +30,7 @@ func layoutOf(node lifecycle.Node) ncn.Layout {
 
 	switch node.Role {
 	case lifecycle.Master:
-		l.Paths = []string{
+		layout.Paths = []string{
 			"root/.config/sat/sat.toml", "root/.config/sat/tokens", "root/.config/sat/s3_access_key",
 			"root/.config/sat/s3_secret_key", "var/log/cray/sat/sat.log", encryptionDir, docsPackagePath,
 			// From HPE's rollout guide, except etc/hosts and etc/motd, which are generated for each
@@ -38,39 +38,39 @@ func layoutOf(node lifecycle.Node) ncn.Layout {
 			"root/.bashrc", "root/.screenrc", "root/.config/cray", "root/.ssh/authorized_keys", "root/.ssh/config",
 			"var/spool/cron/tabs",
 		}
-		l.BackupOptions = []backup.Option{backup.AllowEmpty(), keyLinks}
+		layout.BackupOptions = []backup.Option{backup.AllowEmpty(), keyLinks}
 		// /var/lib/etcd is an overlay that keeps /run/lib-etcd busy. DaemonSet pods keep it busy
 		// too.
-		l.Disks.Mounts = []string{"/var/lib/etcd", "/run/lib-etcd", "/var/lib/sdu"}
-		l.Disks.Services = []string{"etcd.service", "kubelet.service", "containerd.service"}
-		l.Disks.MediumMounts = []string{"/mnt/rootfs", "/mnt/sqfs", "/mnt/livecd", "/mnt/pitdata"}
-		l.Disks.VolumeGroups = append(l.Disks.VolumeGroups, "etcdvg0")
-		l.Disks.Crypt = "ETCDLVM"
+		layout.Disks.Mounts = []string{"/var/lib/etcd", "/run/lib-etcd", "/var/lib/sdu"}
+		layout.Disks.Services = []string{"etcd.service", "kubelet.service", "containerd.service"}
+		layout.Disks.MediumMounts = []string{"/mnt/rootfs", "/mnt/sqfs", "/mnt/livecd", "/mnt/pitdata"}
+		layout.Disks.VolumeGroups = append(layout.Disks.VolumeGroups, "etcdvg0")
+		layout.Disks.Crypt = "ETCDLVM"
 
 	case lifecycle.Worker:
-		l.Paths = []string{"root/.ssh"}
-		l.RequiredPaths = l.Paths
+		layout.Paths = []string{"root/.ssh"}
+		layout.RequiredPaths = layout.Paths
 		// CSM 1.2 to 1.5 have an overlay at /var/lib/containerd, which keeps /run/lib-containerd
 		// busy.
-		l.Disks.Mounts = []string{
+		layout.Disks.Mounts = []string{
 			"/var/lib/kubelet", "/run/containerd", "/var/lib/containerd", "/run/lib-containerd", "/var/lib/sdu",
 		}
-		l.Disks.Services = []string{"kubelet.service", "containerd.service"}
+		layout.Disks.Services = []string{"kubelet.service", "containerd.service"}
 
 	case lifecycle.Storage:
-		l.Paths = []string{"etc/ceph", "var/lib/ceph"}
-		l.RequiredPaths = l.Paths
-		l.BackupOptions = []backup.Option{cephLinks}
-		l.Disks.Mounts = []string{"/var/lib/containers", "/var/lib/ceph", "/etc/ceph"}
-		l.Disks.Services = []string{"ceph.target"}
-		l.Ceph.Services = []string{"registry.container.service", "cray-sdu-rda.service"}
-		l.Ceph.Registry = "registry.local"
+		layout.Paths = []string{"etc/ceph", "var/lib/ceph"}
+		layout.RequiredPaths = layout.Paths
+		layout.BackupOptions = []backup.Option{cephLinks}
+		layout.Disks.Mounts = []string{"/var/lib/containers", "/var/lib/ceph", "/etc/ceph"}
+		layout.Disks.Services = []string{"ceph.target"}
+		layout.Ceph.Services = []string{"registry.container.service", "cray-sdu-rda.service"}
+		layout.Ceph.Registry = "registry.local"
 	}
 
 	if node.Name == m001 && node.Role == lifecycle.Master {
-		l.RequiredPaths = []string{"etc/sysconfig/network/ifcfg-lan0"}
-		l.Paths = append(l.Paths, l.RequiredPaths...)
-		l.RebuildLast = true
+		layout.RequiredPaths = []string{"etc/sysconfig/network/ifcfg-lan0"}
+		layout.Paths = append(layout.Paths, layout.RequiredPaths...)
+		layout.RebuildLast = true
 	}
-	return l
+	return layout
 }

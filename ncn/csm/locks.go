@@ -58,7 +58,7 @@ func NewLocks(cfg Config) power.Locks {
 //     unlocked one.
 //   - Unauthenticated, Denied, Unavailable, Canceled, Timeout.
 //   - The errors of Config.DeputyKeys, except NotFound: a reservation without a key belongs to
-//     somebody else.
+//     another owner.
 func (l *hsmLocks) LookupLock(ctx context.Context, bmc power.BMC) (power.Lock, error) {
 	lock, err := l.queryHSMLock(ctx, bmc)
 	return lock, lifecycle.Wrap(err, bmc.String())
@@ -119,7 +119,7 @@ type componentLock struct {
 	ID                           string
 	Locked, Reserved             *bool
 	ReservationDisabled          *bool
-	CreationTime, ExpirationTime string // of the reservation, RFC 3339
+	CreationTime, ExpirationTime string // the reservation's lifetime, in RFC 3339
 }
 
 // checkCoversComponents rejects a response that does not cover exactly the requested components.
@@ -181,7 +181,8 @@ func (l *hsmLocks) combineLocks(ctx context.Context, all []componentLock) (power
 				continue
 			}
 			reserved = append(reserved, c.ID)
-			lock.Since, lock.Until = parseTimeOrZero(c.CreationTime), parseTimeOrZero(c.ExpirationTime)
+			lock.Since = parseTimeOrZero(c.CreationTime)
+			lock.Until = parseTimeOrZero(c.ExpirationTime)
 		}
 		if *c.Locked {
 			locked = append(locked, c.ID)
@@ -191,7 +192,9 @@ func (l *hsmLocks) combineLocks(ctx context.Context, all []componentLock) (power
 		}
 	}
 
-	lock.Locked, lock.Reserved, lock.Disabled = len(locked) > 0, len(reserved) > 0, len(disabled) > 0
+	lock.Locked = len(locked) > 0
+	lock.Reserved = len(reserved) > 0
+	lock.Disabled = len(disabled) > 0
 	const command = "`cray hsm locks %s create --component-ids %s`"
 	switch {
 	case lock.Reserved:

@@ -65,6 +65,7 @@ func (m machine) run(ctx context.Context, cmd lifecycle.Command) (lifecycle.Resu
 		}
 		cmd.Fenced = true
 	}
+
 	out, err := m.site.Exec.Run(ctx, m.Node, cmd)
 	switch {
 	case errors.As(err, new(*lifecycle.ExitError)):

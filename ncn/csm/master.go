@@ -70,13 +70,10 @@ func (p *plugin) promoteFirstCandidate(ctx context.Context, t ncn.Task) error {
 	if err != nil {
 		return err
 	}
+
 	var refusals []string
 	for _, master := range candidates {
-		err := p.checkPromotionCandidate(ctx, master)
-		if err == nil {
-			lifecycle.NotifyWaiting(ctx, "the promotion of "+master.Name, "it is becoming the first master")
-			err = promote(ctx, t, master)
-		}
+		err := p.checkAndPromote(ctx, t, master)
 		if err == nil {
 			return p.setGlobalData(ctx, map[string]any{firstMasterKey: master.Name})
 		}
@@ -87,6 +84,14 @@ func (p *plugin) promoteFirstCandidate(ctx context.Context, t ncn.Task) error {
 	}
 	return lifecycle.Precondition.Errorf("no other master could be promoted; repair one of them first: %s",
 		strings.Join(refusals, "; "))
+}
+
+func (p *plugin) checkAndPromote(ctx context.Context, t ncn.Task, master machine) error {
+	if err := p.checkPromotionCandidate(ctx, master); err != nil {
+		return err
+	}
+	lifecycle.NotifyWaiting(ctx, "the promotion of "+master.Name, "it is becoming the first master")
+	return promote(ctx, t, master)
 }
 
 // promote sets a master up to act as the first master. CSM's script always exits with status 0, so
@@ -100,27 +105,24 @@ func promote(ctx context.Context, t ncn.Task, master machine) error {
 
 // checkPromotionCandidate returns an error if the master is out of service or armed.
 func (p *plugin) checkPromotionCandidate(ctx context.Context, master machine) error {
-	e, err := p.BSS.Get(ctx, master.XName)
+	entry, err := p.BSS.Get(ctx, master.XName)
 	if err != nil {
 		return err
 	}
-	if next := parseBootSettings(e.Params); next.Armed || next.ResetsSystem {
+	if next := parseBootSettings(entry.Params); next.Armed || next.ResetsSystem {
 		return lifecycle.Precondition.Errorf("the master %s would be reinstalled at its next boot", master.Name)
 	}
 	// The error can be ignored here, because the health checks below report it.
 	if known, _ := master.site.Kube.Node(ctx, master.Name); known.Unschedulable {
 		return lifecycle.Precondition.Errorf("the master %s is cordoned", master.Name)
 	}
+
 	builtIn := *master.site
 	builtIn.Checks = nil // the site's own checks may be waiting for this very rebuild
 	builtIn.Platform.Tests = nil
 	const reason = "the first master needs only its control plane"
-	return ncn.CheckHealthy(
-		ctx,
-		builtIn.Host(master.Name),
-		ncn.Waive("daemonsets", reason),
-		ncn.Waive("static-pods", reason),
-	)
+	host := builtIn.Host(master.Name)
+	return ncn.CheckHealthy(ctx, host, ncn.Waive("daemonsets", reason), ncn.Waive("static-pods", reason))
 }
 
 // readEtcdPeers implements [ncn.Platform].EtcdPeers. A booting master expects exactly these
@@ -130,6 +132,7 @@ func (p *plugin) readEtcdPeers(ctx context.Context, masters []lifecycle.Node) (m
 	if err != nil {
 		return nil, err
 	}
+
 	records, _ := value.([]any)
 	peers := map[string]string{}
 	for _, n := range masters {

@@ -68,20 +68,7 @@ const setAnotherImage = "give another image, or set one in the boot parameters"
 // they are private and have no IMS record, and RGW returns 403 whether or not an object exists.
 // Such an image is accepted for installation only if some node is running it.
 func (b networkBoot) checkImage(ctx context.Context) error {
-	params := bss.ParseParams(b.entry.Params)
-	root, _ := params.Get("metal.server")
-	s3 := "http://rgw-vip.nmn/"
-	if host, _, ok := strings.Cut(root, "/ncn-images/"); ok && strings.HasPrefix(root, "http") {
-		s3 = host + "/"
-	}
-	if strings.HasPrefix(root, "http") && !strings.Contains(root, "/boot-images/") { // a directory
-		name, _ := params.Get("rd.live.squashimg")
-		root = strings.TrimSuffix(root, "/") + "/" + cmp.Or(name, "filesystem.squashfs")
-	}
-	files := []string{b.entry.Kernel, b.entry.Initrd}
-	if b.installs { // other boots find the root file system on the disks
-		files = append(files, root)
-	}
+	files, s3 := b.listImageFiles()
 	if slices.Contains(files, "") {
 		return lifecycle.Precondition.Errorf("BSS is missing the kernel, initrd or metal.server: %s",
 			setAnotherImage)
@@ -90,7 +77,8 @@ func (b networkBoot) checkImage(ctx context.Context) error {
 	var urls, images []string
 	for _, file := range files {
 		url := strings.Replace(file, "s3://", s3, 1)
-		urls, images = append(urls, url), append(images, path.Dir(strings.TrimPrefix(url, s3)))
+		urls = append(urls, url)
+		images = append(images, path.Dir(strings.TrimPrefix(url, s3)))
 	}
 	for _, image := range slices.Compact(images) {
 		if err := b.checkImageExistsForRole(ctx, image); err != nil {
@@ -110,6 +98,27 @@ func (b networkBoot) checkImage(ctx context.Context) error {
 	return err
 }
 
+// listImageFiles returns the addresses of the files that the boot loads, and the HTTP address that
+// "s3://" stands for.
+func (b networkBoot) listImageFiles() (files []string, s3 string) {
+	params := bss.ParseParams(b.entry.Params)
+	root, _ := params.Get("metal.server")
+	s3 = "http://rgw-vip.nmn/"
+	if host, _, ok := strings.Cut(root, "/ncn-images/"); ok && strings.HasPrefix(root, "http") {
+		s3 = host + "/"
+	}
+	if strings.HasPrefix(root, "http") && !strings.Contains(root, "/boot-images/") { // a directory
+		name, _ := params.Get("rd.live.squashimg")
+		root = strings.TrimSuffix(root, "/") + "/" + cmp.Or(name, "filesystem.squashfs")
+	}
+
+	files = []string{b.entry.Kernel, b.entry.Initrd}
+	if b.installs { // other boots find the root file system on the disks
+		files = append(files, root)
+	}
+	return files, s3
+}
+
 // probeImageURLs returns the HTTP status of each URL. It tries from up to three reachable nodes,
 // because a failure may be specific to one node.
 func (b networkBoot) probeImageURLs(ctx context.Context, urls []string) ([]string, error) {
@@ -127,7 +136,7 @@ func (b networkBoot) probeImageURLs(ctx context.Context, urls []string) ([]strin
 			continue
 		}
 
-		i := slices.IndexFunc(statuses, func(s string) bool { return s == "000" || s >= "500" })
+		i := slices.IndexFunc(statuses, func(s string) bool { return s == "000" || s >= "500" }) // 000: no response
 		if i < 0 {
 			return statuses, nil
 		}
@@ -153,8 +162,13 @@ func (b networkBoot) probeImageURLs(ctx context.Context, urls []string) ([]strin
 
 // yieldProbers yields the node unless it is down, and then the other nodes.
 func (b networkBoot) yieldProbers(yield func(lifecycle.Node) bool) {
-	if b.isDown || yield(b.node.Node) {
-		slices.Values(b.otherNodes())(yield)
+	if !b.isDown && !yield(b.node.Node) {
+		return
+	}
+	for _, n := range b.otherNodes() {
+		if !yield(n) {
+			return
+		}
 	}
 }
 
@@ -170,9 +184,11 @@ func (b networkBoot) checkImageExistsForRole(ctx context.Context, image string) 
 	if dir, id := path.Split(image); dir == "boot-images/" {
 		name, err = b.lookUpImage(ctx, id)
 	}
-	storage := b.node.Role == lifecycle.Storage
+
+	isStorage := b.node.Role == lifecycle.Storage
 	forStorage := strings.Contains(name, "/ceph/") || strings.Contains(name, "storage-ceph")
 	forKube := strings.Contains(name, "/k8s/") || strings.Contains(name, "kubernetes")
+	namesOneRole := forStorage != forKube
 	switch {
 	case errors.Is(err, lifecycle.NotFound):
 		return lifecycle.Precondition.Errorf("IMS has no image %s: upload it, or %s", image,
@@ -190,15 +206,21 @@ func (b networkBoot) checkImageExistsForRole(ctx context.Context, image string) 
 	case foreignImage.MatchString(name):
 		return lifecycle.Precondition.Errorf("the image %s is not for a management node: %s", name,
 			setAnotherImage)
-	case forStorage != forKube && forStorage != storage:
+	case namesOneRole && forStorage != isStorage:
 		return lifecycle.Precondition.Errorf("the image %s is not for a %s node: %s", name, b.node.Role,
 			setAnotherImage)
-	case forStorage != forKube:
+	case namesOneRole:
 		return nil
 	}
+	return b.checkImageUnusedByOtherRole(ctx, image)
+}
 
+// checkImageUnusedByOtherRole returns an error if a storage node and a Kubernetes node would boot
+// the same image.
+func (b networkBoot) checkImageUnusedByOtherRole(ctx context.Context, image string) error {
+	isStorage := b.node.Role == lifecycle.Storage
 	for _, n := range b.nodes {
-		if (n.Role == lifecycle.Storage) == storage {
+		if (n.Role == lifecycle.Storage) == isStorage {
 			continue
 		}
 		e, err := b.BSS.Get(ctx, n.XName)
@@ -239,17 +261,20 @@ func (b networkBoot) anyNodeRunsImage(ctx context.Context, image string) bool {
 // operations/kubernetes/encryption/README.md). Images that are identified by ID are not checked,
 // because an ID does not reveal the release.
 func (b networkBoot) checkImageSupportsEncryption(ctx context.Context) error {
-	if !b.installs || b.isDown || b.node.Role != lifecycle.Master ||
-		!strings.HasPrefix(b.entry.Kernel, "s3://boot-images/k8s/") {
+	isCSM13Image := strings.HasPrefix(b.entry.Kernel, "s3://boot-images/k8s/")
+	if !b.installs || b.isDown || b.node.Role != lifecycle.Master || !isCSM13Image {
 		return nil
 	}
 	encrypted, err := b.node.has(ctx, encryptionKeys)
+	if err != nil {
+		return err
+	}
 	if encrypted {
 		return lifecycle.Precondition.Errorf(
 			"an image of CSM 1.3 does not boot while secrets are encrypted: turn the encryption off first",
 		)
 	}
-	return err
+	return nil
 }
 
 // checkOtherS3Balancer blocks a storage node unless another storage node can serve the S3 address

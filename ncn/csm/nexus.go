@@ -39,14 +39,13 @@ func readNexusImages(ctx context.Context, t ncn.Task) ([]string, error) {
 	if !precedesWipe(t) {
 		return nil, ncn.NotNeeded
 	}
+
 	const name = nexusNamespace + "/" + precacheConfigMap
 	list, err := t.Host.Site().Kube.Objects(ctx, kube.ObjectQuery{
 		Version: "v1", Resource: "configmaps", Namespace: nexusNamespace, Name: precacheConfigMap,
 	})
-	if err == nil && len(list) == 0 {
-		err = lifecycle.NotFound
-	}
-	if errors.Is(err, lifecycle.NotFound) {
+	isEmpty := err == nil && len(list) == 0
+	if isEmpty || errors.Is(err, lifecycle.NotFound) {
 		return nil, lifecycle.NotFound.Errorf(
 			"ConfigMap %s, which lists the images that Nexus needs, does not exist; deploy cray-precache-images", name)
 	}
@@ -54,13 +53,13 @@ func readNexusImages(ctx context.Context, t ncn.Task) ([]string, error) {
 		return nil, err
 	}
 
-	var m struct {
+	var configMap struct {
 		Data map[string]string `json:"data"`
 	}
-	if err := json.Unmarshal(list[0].JSON, &m); err != nil {
+	if err := json.Unmarshal(list[0].JSON, &configMap); err != nil {
 		return nil, fmt.Errorf("ConfigMap %s cannot be read: %w", name, err)
 	}
-	images, err := parseImageList(m.Data[precacheKey])
+	images, err := parseImageList(configMap.Data[precacheKey])
 	if err != nil {
 		return nil, fmt.Errorf("ConfigMap %s, %s: %w; correct it", name, precacheKey, err)
 	}
@@ -108,12 +107,12 @@ func checkImageReference(image string) error {
 // Nexus is running on the node, and so is about to move, all workers pull again, because a kubelet
 // may have removed unused images.
 func (p *plugin) pullNexusImages(t ncn.Task, images []string) []lifecycle.Step {
-	w := nexusPull{machine: machineOf(t), log: &p.pulls, job: t.Job}
+	pull := nexusPull{machine: machineOf(t), log: &p.pulls, job: t.Job}
 	return []lifecycle.Step{{
-		Effect: lifecycle.Idempotent, Timeout: capacityTimeout(w.site) + time.Minute,
+		Effect: lifecycle.Idempotent, Timeout: capacityTimeout(pull.site) + time.Minute,
 		Summary: fmt.Sprintf("pull %d images on the other workers so that Nexus can move to any of them", len(images)),
 		Help:    "Check the container runtime of the worker that the reason names, and the registry.",
-		Do:      func(ctx context.Context) error { return w.pullWithRetry(ctx, images) },
+		Do:      func(ctx context.Context) error { return pull.pullWithRetry(ctx, images) },
 	}}
 }
 
@@ -161,6 +160,7 @@ func (p nexusPull) isTemporary(ctx context.Context, err error, began time.Time) 
 	if kind != lifecycle.Denied || !hasHost || p.site.Journal == nil {
 		return kind.Temporary() || kind == lifecycle.Unknown
 	}
+
 	runs, err := p.site.Journal.Find(ctx, journal.Query{Target: pull.Host})
 	if err != nil {
 		return true
@@ -177,7 +177,8 @@ func (p nexusPull) pullOnOtherWorkers(ctx context.Context, images []string) ([]e
 	if err != nil {
 		return nil, err
 	}
-	log, isMoving := p.log.ofJob(p.job), len(nexus.Pods) > 0
+	log := p.log.ofJob(p.job)
+	isMoving := len(nexus.Pods) > 0
 	if !isMoving && log.isRecent(images) {
 		return nil, nil
 	}
@@ -194,6 +195,7 @@ func (p nexusPull) pullOnOtherWorkers(ctx context.Context, images []string) ([]e
 		_, hasPulled := log.done.Load(newPullKey(n, images))
 		return hasPulled && !isMoving
 	})
+
 	workers := make([]lifecycle.Node, len(others))
 	for i, n := range others {
 		if workers[i], err = p.site.Inventory.Node(ctx, n.Name); err != nil {
@@ -228,7 +230,8 @@ func (l *pullLog) ofJob(job string) *jobPulls {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.job != job || job == "" {
-		l.job, l.pulls = job, &jobPulls{}
+		l.job = job
+		l.pulls = &jobPulls{}
 	}
 	return l.pulls
 }
@@ -260,7 +263,7 @@ func newPullKey(n kube.Node, images []string) pullKey {
 
 // pullOnAllNodes pulls on several nodes concurrently and returns each node's errors. Progress is
 // reported from the caller's goroutine, as observers require.
-func pullOnAllNodes(ctx context.Context, w nexusPull, nodes []lifecycle.Node, images []string) [][]error {
+func pullOnAllNodes(ctx context.Context, pull nexusPull, nodes []lifecycle.Node, images []string) [][]error {
 	var (
 		pulling  sync.WaitGroup
 		failed   = make([][]error, len(nodes))
@@ -275,7 +278,7 @@ func pullOnAllNodes(ctx context.Context, w nexusPull, nodes []lifecycle.Node, im
 	for range min(maxConcurrentPulls, len(nodes)) {
 		pulling.Go(func() {
 			for i := range next {
-				failed[i] = pullOnNode(ctx, w.peer(nodes[i]), images, progress)
+				failed[i] = pullOnNode(ctx, pull.peer(nodes[i]), images, progress)
 			}
 		})
 	}
@@ -285,7 +288,7 @@ func pullOnAllNodes(ctx context.Context, w nexusPull, nodes []lifecycle.Node, im
 	}()
 
 	for what := range progress {
-		w.notifyProgress(ctx, what)
+		pull.notifyProgress(ctx, what)
 	}
 	return failed
 }
@@ -322,13 +325,13 @@ func (p nexusPull) readNodes(ctx context.Context, log *jobPulls, images []string
 
 // listOtherSchedulableWorkers returns the workers that could run Nexus while the node is out of
 // service.
-func listOtherSchedulableWorkers(ctx context.Context, w nexusPull, nodes []kube.Node) ([]kube.Node, error) {
+func listOtherSchedulableWorkers(ctx context.Context, pull nexusPull, nodes []kube.Node) ([]kube.Node, error) {
 	var (
 		workers       []kube.Node
 		unschedulable []string
 	)
 	for _, n := range nodes {
-		if n.Name == w.Name || n.IsControlPlane() {
+		if n.Name == pull.Name || n.IsControlPlane() {
 			continue
 		}
 		if reason := whyUnschedulable(n); reason != "" {
@@ -339,7 +342,7 @@ func listOtherSchedulableWorkers(ctx context.Context, w nexusPull, nodes []kube.
 	}
 
 	if len(workers) == 0 {
-		isOnly, err := isOnlyWorker(ctx, w)
+		isOnly, err := isOnlyWorker(ctx, pull)
 		if err != nil {
 			return nil, err
 		}
@@ -347,25 +350,25 @@ func listOtherSchedulableWorkers(ctx context.Context, w nexusPull, nodes []kube.
 			return nil, nil
 		}
 		return nil, lifecycle.Unavailable.Errorf(
-			"no other worker can take Nexus while %s is down (%s); return one to service first", w.Name,
+			"no other worker can take Nexus while %s is down (%s); return one to service first", pull.Name,
 			cmp.Or(joinReasons(unschedulable), "none is in Kubernetes"))
 	}
 
 	if len(unschedulable) > 0 {
-		w.notifyProgress(ctx, "skipping unschedulable workers: "+joinReasons(unschedulable))
+		pull.notifyProgress(ctx, "skipping unschedulable workers: "+joinReasons(unschedulable))
 	}
 	return workers, nil
 }
 
 // isOnlyWorker reports whether the node is the site's only worker. In that case Nexus has to wait
 // for the node to return, and there is nothing to pull.
-func isOnlyWorker(ctx context.Context, w nexusPull) (bool, error) {
-	nodes, err := w.site.Inventory.Nodes(ctx)
+func isOnlyWorker(ctx context.Context, pull nexusPull) (bool, error) {
+	nodes, err := pull.site.Inventory.Nodes(ctx)
 	if err != nil {
 		return false, err
 	}
 	hasOtherWorker := slices.ContainsFunc(nodes, func(n lifecycle.Node) bool {
-		return n.Role == lifecycle.Worker && n.Name != w.Name
+		return n.Role == lifecycle.Worker && n.Name != pull.Name
 	})
 	return !hasOtherWorker, nil
 }
@@ -406,13 +409,16 @@ func pullImage(ctx context.Context, node machine, image string) error {
 	if err == nil {
 		return nil
 	}
-	kind, reason := lifecycle.KindOf(err), err.Error()
+
+	kind := lifecycle.KindOf(err)
+	reason := err.Error()
 	var exit *lifecycle.ExitError
 	switch {
 	case errors.As(err, &exit):
 		reason = fmt.Sprintf("exit status %d: %s", exit.Status, lastLine(exit.Stderr))
 	case ctx.Err() != nil:
-		kind, reason = lifecycle.KindOf(ctx.Err()), fmt.Sprintf("timed out after %v", pullTimeout)
+		kind = lifecycle.KindOf(ctx.Err())
+		reason = fmt.Sprintf("timed out after %v", pullTimeout)
 	}
 	return &lifecycle.Error{Host: node.Name, Kind: kind,
 		Err: &pullError{image: image, reason: reason, err: err}}

@@ -58,6 +58,7 @@ func (p *plugin) checkReleaseChanges(ctx context.Context, t ncn.Task) error {
 		}
 		releases[release] = true
 	}
+
 	advice := "run the step post-upgrade on " + t.Node.Name
 	isUnknown := releases[0]
 	delete(releases, 0)
@@ -131,34 +132,36 @@ func (p *plugin) checkClassOnOneRelease(ctx context.Context, t ncn.Task) error {
 		return err
 	}
 
-	byKind, ofJob := map[string][]string{}, map[string]bool{}
+	nodesByRelease := map[string][]string{}
+	releasesOfJob := map[string]bool{}
 	for i, n := range nodes {
-		byKind[releases[i]] = append(byKind[releases[i]], n.Name)
+		nodesByRelease[releases[i]] = append(nodesByRelease[releases[i]], n.Name)
 		if slices.Contains(t.Hosts, n.Name) {
-			ofJob[releases[i]] = true
+			releasesOfJob[releases[i]] = true
 		}
 	}
-	if len(byKind) == 1 {
+	if len(nodesByRelease) == 1 {
 		return nil
 	}
 
-	var kinds []string
-	for _, kind := range slices.Sorted(maps.Keys(byKind)) {
-		kinds = append(kinds, kind+" on "+joinReasons(byKind[kind]))
+	var descriptions []string
+	for _, release := range slices.Sorted(maps.Keys(nodesByRelease)) {
+		descriptions = append(descriptions, release+" on "+joinReasons(nodesByRelease[release]))
 	}
-	if len(ofJob) == 1 {
+	if len(releasesOfJob) == 1 {
 		return ncn.NotNeeded.Errorf(
-			"postponed until the remaining nodes have been upgraded (%s)", strings.Join(kinds, ", "))
+			"postponed until the remaining nodes have been upgraded (%s)", strings.Join(descriptions, ", "))
 	}
 	return lifecycle.Precondition.Errorf("the nodes run different releases: %s; upgrade the others first",
-		strings.Join(kinds, ", "))
+		strings.Join(descriptions, ", "))
 }
 
 // describeReleases returns the release that each node of a class is running. If any image's release
 // is unknown, it describes all nodes by their kubelet version instead, or by their image if they
 // are storage nodes.
 func (p *plugin) describeReleases(ctx context.Context, m machine, nodes []lifecycle.Node) ([]string, error) {
-	images, kinds := make([]string, len(nodes)), make([]string, len(nodes))
+	images := make([]string, len(nodes))
+	releases := make([]string, len(nodes))
 	for i, n := range nodes {
 		image, err := m.peer(n).runningImage(ctx)
 		if err != nil {
@@ -174,15 +177,15 @@ func (p *plugin) describeReleases(ctx context.Context, m machine, nodes []lifecy
 		case err != nil:
 			return nil, err
 		case release == 1:
-			kinds[i] = "CSM 1.0"
+			releases[i] = "CSM 1.0"
 		case release > 0:
-			kinds[i] = fmt.Sprintf("CSM 1.%d", release)
+			releases[i] = fmt.Sprintf("CSM 1.%d", release)
 		}
 	}
 
 	switch {
-	case !slices.Contains(kinds, ""):
-		return kinds, nil
+	case !slices.Contains(releases, ""):
+		return releases, nil
 	case m.Role == lifecycle.Storage:
 		return images, nil
 	}
@@ -192,9 +195,9 @@ func (p *plugin) describeReleases(ctx context.Context, m machine, nodes []lifecy
 		if err != nil {
 			return nil, err
 		}
-		kinds[i] = "an image with Kubernetes " + node.KubeletVersion
+		releases[i] = "an image with Kubernetes " + node.KubeletVersion
 	}
-	return kinds, nil
+	return releases, nil
 }
 
 // planKubernetesRelease plans the post-upgrade and reports whether Cilium has replaced Weave
@@ -224,6 +227,7 @@ func (p *plugin) finishKubernetesRelease(t ncn.Task, usesCilium bool) (steps []l
 		const dir = "/usr/share/doc/csm/upgrade/"
 		return []string{dir + "scripts/k8s/" + script, dir + "1.2/scripts/k8s/" + script}
 	}
+
 	if !usesCilium {
 		add("networking", "apply the networking manifests", "Check the weave and multus pods.",
 			"/srv/cray/scripts/common/apply-networking-manifests.sh")
@@ -237,10 +241,10 @@ func (p *plugin) finishKubernetesRelease(t ncn.Task, usesCilium bool) (steps []l
 
 // recheckClass stops a resumed run if a node of the class was rolled back in the meantime.
 func (p *plugin) recheckClass(ctx context.Context, t ncn.Task) error {
-	if e, _ := lifecycle.ExecutionFrom(ctx); !e.Resumed {
+	if execution, _ := lifecycle.ExecutionFrom(ctx); !execution.Resumed {
 		return nil
 	}
-	t.Hosts = nil
+	t.Hosts = nil // so that any difference is an error, rather than NotNeeded
 	return p.checkClassOnOneRelease(ctx, t)
 }
 
@@ -276,9 +280,7 @@ func (p *plugin) finishStorageRelease(t ncn.Task) []lifecycle.Step {
 func addImagePreload(e *bss.Entry) error {
 	const loadImages = "/srv/cray/scripts/common/pre-load-images.sh"
 	commands := firstBootCommandsWithout(*e, bootstrapCeph, "cray-node-exporter-1.2.2", loadImages)
-	index := slices.IndexFunc(
-		commands,
-		func(c any) bool { return strings.Contains(fmt.Sprint(c), "update_ca_certs.py") },
-	)
+	updatesCerts := func(command any) bool { return strings.Contains(fmt.Sprint(command), "update_ca_certs.py") }
+	index := slices.IndexFunc(commands, updatesCerts)
 	return bss.SetUserData(e, "runcmd", slices.Insert(commands, index+1, any(loadImages)))
 }

@@ -56,8 +56,8 @@ func (p *plugin) note(ctx context.Context, t ncn.Task) (json.RawMessage, error) 
 // listProjectors returns the node's projectors that have a pod. CPS reports "NA" for no pod.
 func (p *plugin) listProjectors(ctx context.Context, node string) ([]Projector, error) {
 	list, err := p.CPS.Projectors(ctx, node)
-	return slices.DeleteFunc(slices.Clone(list), func(r Projector) bool {
-		return r.Node != node || r.Pod == "" || r.Pod == "NA"
+	return slices.DeleteFunc(slices.Clone(list), func(projector Projector) bool {
+		return projector.Node != node || projector.Pod == "" || projector.Pod == "NA"
 	}), err
 }
 
@@ -65,13 +65,20 @@ func areProjectorsRunning(list []Projector, node string) (ok bool, reason string
 	if len(list) == 0 {
 		return false, "there is no projector on " + node + " yet"
 	}
-	var bad []string
-	for _, r := range list {
-		if !strings.EqualFold(r.State, "running") {
-			bad = append(bad, fmt.Sprintf("projector %s is %q", r.Pod, r.State))
+	var problems []string
+	for _, projector := range list {
+		if !strings.EqualFold(projector.State, "running") {
+			problems = append(problems, fmt.Sprintf("projector %s is %q", projector.Pod, projector.State))
 		}
 	}
-	return len(bad) == 0, joinReasons(bad)
+	return len(problems) == 0, joinReasons(problems)
+}
+
+func (p *plugin) requestProjector(ctx context.Context, node string) error {
+	if err := lifecycle.CheckLease(ctx); err != nil {
+		return err
+	}
+	return p.CPS.Project(ctx, node)
 }
 
 // restoreProjection restores a worker's projector and waits until it is running.
@@ -80,27 +87,38 @@ func (p *plugin) restoreProjection(t ncn.Task) []lifecycle.Step {
 		return nil
 	}
 
-	site, node := t.Host.Site(), t.Node.Name
+	site := t.Host.Site()
+	node := t.Node.Name
 	hasRequested := false
-	w := wait{"the projector on " + node, "see cray cps deployment list --nodes " + node, servicesTimeout(site)}
+	listOrRequest := func(ctx context.Context) ([]Projector, error) {
+		list, err := p.listProjectors(ctx, node)
+		if err != nil {
+			return list, err
+		}
+		if len(list) > 0 || hasRequested {
+			return list, nil
+		}
+
+		// A request with an unknown outcome may have succeeded, so it is not repeated.
+		if err := p.requestProjector(ctx, node); err != nil && !errors.Is(err, lifecycle.Unknown) {
+			return list, err
+		}
+		hasRequested = true
+		return p.listProjectors(ctx, node)
+	}
+
+	w := wait{
+		what:    "the projector on " + node,
+		advice:  "see cray cps deployment list --nodes " + node,
+		timeout: servicesTimeout(site),
+	}
 	return w.step(site,
 		lifecycle.Step{
 			Effect: lifecycle.Idempotent, Summary: "re-enable content projection on " + node,
 			Help: "Check the CPS pods, then continue the job.",
 		},
 		func(ctx context.Context) (bool, string, error) {
-			list, err := p.listProjectors(ctx, node)
-			if err == nil && len(list) == 0 && !hasRequested {
-				if err = lifecycle.CheckLease(ctx); err == nil {
-					err = p.CPS.Project(ctx, node)
-				}
-				// A request with an unknown outcome may have succeeded, so it is not repeated.
-				hasRequested = err == nil || errors.Is(err, lifecycle.Unknown)
-				if hasRequested {
-					list, err = p.listProjectors(ctx, node)
-				}
-			}
-
+			list, err := listOrRequest(ctx)
 			if errors.Is(err, lifecycle.NotFound) { // as may happen right after a boot
 				return false, "the service does not know " + node + " yet", nil
 			}

@@ -39,6 +39,7 @@ func (p *plugin) releaseOf(ctx context.Context, image ncn.ImageRef) (int, error)
 	case strings.HasPrefix(image.Path, newImages+"/") && image.Version != "":
 		return 3, nil
 	}
+
 	name, err := p.nameOf(ctx, image)
 	if match := imageVersion.FindStringSubmatch(name); match != nil {
 		return strconv.Atoi(match[1])
@@ -78,23 +79,21 @@ func (p *plugin) checkImageIsNotOlder(ctx context.Context, t ncn.Task) error {
 		return nil
 	}
 
-	now, err := p.releaseOf(ctx, t.Outline.From)
+	current, err := p.releaseOf(ctx, t.Outline.From)
 	if err != nil {
 		return err
 	}
-	if now == 0 {
-		now, err = p.oldestReleaseOfPeers(ctx, machineOf(t), next)
+	if current == 0 {
+		current, err = p.oldestReleaseOfPeers(ctx, machineOf(t), next)
 		if err != nil {
 			return err
 		}
 	}
-	if next < now {
+	if next < current {
 		return lifecycle.Precondition.Errorf(
 			"the image %s is from an older release than CSM 1.%d, which is installed; specify a newer image, "+
 				"or undo an upgrade with rollback",
-			t.Outline.To,
-			now,
-		)
+			t.Outline.To, current)
 	}
 	return nil
 }
@@ -123,10 +122,13 @@ func (p *plugin) checkImageRole(ctx context.Context, t ncn.Task) error {
 	if t.Outline.To == t.Outline.From {
 		return nil
 	}
-	role, other := t.Node.Role, lifecycle.Master
+
+	role := t.Node.Role
+	other := lifecycle.Master
 	if role == lifecycle.Master {
 		other = lifecycle.Worker
 	}
+
 	name, err := p.nameOf(ctx, t.Outline.To)
 	if strings.HasPrefix(name, string(other)+"-") {
 		return lifecycle.Precondition.Errorf("the image %.200s is for %ss; specify the image for %ss "+
@@ -173,11 +175,11 @@ func (p *plugin) checkImageKeepsDVS(ctx context.Context, t ncn.Task) error {
 // prepare the cluster.
 func (p *plugin) checkPreparedForRelease(ctx context.Context, t ncn.Task) error {
 	const marker = "touch /etc/cray/kubernetes/upgrade" // selects the interim Kubernetes of the upgrade to 1.7
-	e, err := p.BSS.Get(ctx, t.Node.XName)
+	entry, err := p.BSS.Get(ctx, t.Node.XName)
 	if err != nil {
 		return err
 	}
-	if hasFirstBootCommand(e, marker) {
+	if hasFirstBootCommand(entry, marker) {
 		return lifecycle.Precondition.Errorf("runcmd in BSS has %q, so the node may install an old Kubernetes; "+
 			"finish CSM's release upgrade, up to its cleanup.sh", marker)
 	}
@@ -207,9 +209,9 @@ func (p *plugin) checkUpgradeScriptsHaveRun(ctx context.Context, t ncn.Task) err
 		return nil
 	}
 
-	scripts := "prerequisites.sh"
+	scriptNames := "prerequisites.sh"
 	if next >= 6 {
-		scripts += " and csm-upgrade.sh"
+		scriptNames += " and csm-upgrade.sh"
 	}
 	prepared, err := m.findMaster(ctx, func(features []string) bool {
 		has := func(mark string) bool {
@@ -228,9 +230,7 @@ func (p *plugin) checkUpgradeScriptsHaveRun(ctx context.Context, t ncn.Task) err
 	return lifecycle.Precondition.Errorf(
 		"the image is for CSM 1.%d, but the cluster is not prepared for that release; "+
 			"run %s of docs-csm first",
-		next,
-		scripts,
-	)
+		next, scriptNames)
 }
 
 // newestRunningRelease returns the newest release that any node is running. It stops early at a

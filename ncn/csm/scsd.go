@@ -40,6 +40,7 @@ func (s *scsdClient) lookupCredential(ctx context.Context, name string) (none li
 	if err != nil {
 		return none, err
 	}
+
 	var response scsdTargets
 	r := httpx.Request{
 		Method: http.MethodGet, Path: "/bmc/creds", Query: url.Values{"targets": {xname}, "type": {"NodeBMC"}},
@@ -55,7 +56,7 @@ type scsdTargets []scsdTarget
 
 type scsdTarget struct {
 	Xname, Username, Password string
-	StatusCode                int // of this target
+	StatusCode                int // the HTTP status for this target
 }
 
 // UnmarshalJSON accepts both {"Targets":[…]} and […].
@@ -86,6 +87,7 @@ func (t scsdTargets) credentialFor(xname string) (none lifecycle.Credential, err
 		return none, lifecycle.Internal.Errorf("SCSD was asked for %s, but responded for another BMC or for several: "+
 			"check the proxies between this program and SCSD", xname)
 	}
+
 	switch code := t[0].StatusCode; code {
 	case http.StatusOK:
 		return newBMCCredential("SCSD", xname, t[0].Username, t[0].Password)

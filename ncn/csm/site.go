@@ -143,6 +143,7 @@ func Configure(site *ncn.Site, services Services) {
 	if services.Inventory != nil {
 		site.Inventory = services.Inventory
 	}
+
 	site.Installer = nil
 	site.Platform = ncn.Platform{
 		Tests: goss{p}, Layout: layoutOf, IdentityFile: "/etc/cray/xname",
@@ -180,7 +181,9 @@ func (p *plugin) actions() (all []ncn.Action) {
 		anyRole         []lifecycle.Role
 		phase           ncn.Phase
 	)
-	const must, may = ncn.Mandatory, ncn.Waivable
+	const mandatory, waivable = ncn.Mandatory, ncn.Waivable
+
+	// Each add function appends an action to the current phase, if the site has its service.
 	addIf := func(hasService bool) func(ncn.WaiverRule, string, ncn.Work, []lifecycle.Role, ...ncn.Op) {
 		return func(waiver ncn.WaiverRule, name string, do ncn.Work, roles []lifecycle.Role, ops ...ncn.Op) {
 			if hasService {
@@ -190,49 +193,47 @@ func (p *plugin) actions() (all []ncn.Action) {
 			}
 		}
 	}
-	add, withBSS, withCFS, withCPS := addIf(true), addIf(p.BSS != nil), addIf(p.CFS != nil), addIf(p.CPS != nil)
+	add := addIf(true)
+	withBSS := addIf(p.BSS != nil)
+	withCFS := addIf(p.CFS != nil)
+	withCPS := addIf(p.CPS != nil)
 
 	phase = ncn.BeforeDisruption
-	add(must, "iuf-label", exclusion{}, kubernetes)
-	withBSS(must, stepid.FirstMaster, when(p.mayNeedPromotion, p.promoteOtherMaster), masters, rebuild)
-	withBSS(must, stepid.JoinCommand, work(p.renewJoinCommand), kubernetes, rebuild)
-	withBSS(must, "keep-osds", work(p.disableClusterBootstrap), storage, rebuild)
-	add(may, "image-cleanup", when(isInServiceWith(featureImageCleanup), cleanUpImages), storage, rebuild)
-	add(may, "nexus-images", withFacts(readNexusImages, p.pullNexusImages), workers, rebuild)
-	add(may, "worker-prechecks", when(isInServiceWith(featurePrechecks), runWorkerPrechecks), workers)
-	withCFS(must, earlyDisabling, earlyCFSDisabling{p}, anyRole, rebuild, reboot)
+	add(mandatory, "iuf-label", exclusion{}, kubernetes)
+	withBSS(mandatory, stepid.FirstMaster, when(p.mayNeedPromotion, p.promoteOtherMaster), masters, rebuild)
+	withBSS(mandatory, stepid.JoinCommand, work(p.renewJoinCommand), kubernetes, rebuild)
+	withBSS(mandatory, "keep-osds", work(p.disableClusterBootstrap), storage, rebuild)
+	add(waivable, "image-cleanup", when(isInServiceWith(featureImageCleanup), cleanUpImages), storage, rebuild)
+	add(waivable, "nexus-images", withFacts(readNexusImages, p.pullNexusImages), workers, rebuild)
+	add(waivable, "worker-prechecks", when(isInServiceWith(featurePrechecks), runWorkerPrechecks), workers)
+	withCFS(mandatory, earlyDisabling, earlyCFSDisabling{p}, anyRole, rebuild, reboot)
 
 	phase = ncn.Off
-	withCFS(must, disabling, when(p.isConfiguredAfterBoot, p.disableCFS), anyRole, rebuild, reboot)
-	withBSS(must, stepid.JoinCommandAgain, work(p.renewJoinCommand), kubernetes, rebuild)
-	add(must, "iscsi-logout", when(needsISCSILogout, p.logOutISCSIClients), workers)
+	withCFS(mandatory, disabling, when(p.isConfiguredAfterBoot, p.disableCFS), anyRole, rebuild, reboot)
+	withBSS(mandatory, stepid.JoinCommandAgain, work(p.renewJoinCommand), kubernetes, rebuild)
+	add(mandatory, "iscsi-logout", when(needsISCSILogout, p.logOutISCSIClients), workers)
 
 	phase = ncn.Restored
-	add(must, "site-network", work(reloadSiteNetwork), masters)
-	add(must, "api-server", work(restartAPIServer), masters)
+	add(mandatory, "site-network", work(reloadSiteNetwork), masters)
+	add(mandatory, "api-server", work(restartAPIServer), masters)
 
 	all = append(all, ncn.JoinsByItself()) // by cloud-init
 
 	phase = ncn.Booted
-	add(must, "api-secrets", work(restartAPIServer), masters, ncn.OpPostRebuildKube)
-	add(must, "api-audiences", work(addIstioAudience), masters, rebuild)
-	add(must, "storage-services", work(setUpStorageServices), storage, rebuild)
-	withCPS(may, "projection", work(p.restoreProjection), workers, rebuild)
-	withCFS(
-		must,
-		"desired-configuration",
-		when(p.planDesiredConfiguration, p.setDesiredConfiguration),
-		anyRole,
-		rebuild,
-	)
-	withCFS(may, waiveConfigured, when(p.isConfiguredAfterBoot, p.waitUntilConfigured), anyRole, rebuild, reboot)
-	add(may, "docs", withFacts(planDocs, installDocs), anyRole, rebuild, ncn.OpPostRebuild)
-	add(must, "iscsi-target", when(isISCSITarget, waitForISCSITarget), workers)
-	add(must, "iscsi-login", when(mayHaveISCSIClients, p.logInISCSIClients), workers)
+	add(mandatory, "api-secrets", work(restartAPIServer), masters, ncn.OpPostRebuildKube)
+	add(mandatory, "api-audiences", work(addIstioAudience), masters, rebuild)
+	add(mandatory, "storage-services", work(setUpStorageServices), storage, rebuild)
+	withCPS(waivable, "projection", work(p.restoreProjection), workers, rebuild)
+	setsConfiguration := when(p.planDesiredConfiguration, p.setDesiredConfiguration)
+	withCFS(mandatory, "desired-configuration", setsConfiguration, anyRole, rebuild)
+	withCFS(waivable, waiveConfigured, when(p.isConfiguredAfterBoot, p.waitUntilConfigured), anyRole, rebuild, reboot)
+	add(waivable, "docs", withFacts(planDocs, installDocs), anyRole, rebuild, ncn.OpPostRebuild)
+	add(mandatory, "iscsi-target", when(isISCSITarget, waitForISCSITarget), workers)
+	add(mandatory, "iscsi-login", when(mayHaveISCSIClients, p.logInISCSIClients), workers)
 
 	phase = ncn.Upgraded
-	withBSS(may, "kubernetes-release", withFacts(p.planKubernetesRelease, p.finishKubernetesRelease), masters)
-	withBSS(may, "storage-release", when(p.planStorageRelease, p.finishStorageRelease), storage)
+	withBSS(waivable, "kubernetes-release", withFacts(p.planKubernetesRelease, p.finishKubernetesRelease), masters)
+	withBSS(waivable, "storage-release", when(p.planStorageRelease, p.finishStorageRelease), storage)
 	return all
 }
 

@@ -39,14 +39,16 @@ func (p *plugin) checkJoinsExistingCeph(ctx context.Context, node lifecycle.Node
 	if lifecycle.InDryRun(ctx) { // the keep-osds action has not run
 		return nil
 	}
-	e, err := p.BSS.Get(ctx, node.XName)
+
+	entry, err := p.BSS.Get(ctx, node.XName)
 	if err != nil {
 		return err
 	}
-	if hasFirstBootCommand(e, bootstrapCeph) {
+	if hasFirstBootCommand(entry, bootstrapCeph) {
 		return lifecycle.Precondition.Errorf(
 			"its first boot would make a new Ceph cluster: take %s out of runcmd in its user-data", bootstrapCeph)
 	}
+
 	erase, err := p.readGlobalData(ctx, wipeOSDsKey)
 	if err != nil {
 		return err
@@ -114,6 +116,7 @@ func setUpStorageServices(t ncn.Task) []lifecycle.Step {
 	if !followsInstallation(t) {
 		return nil
 	}
+
 	m := machineOf(t)
 	setUp := func(id, resource, summary, help string, do func(context.Context) error) lifecycle.Step {
 		return lifecycle.Step{
@@ -124,6 +127,7 @@ func setUpStorageServices(t ncn.Task) []lifecycle.Step {
 			Do:           do,
 		}
 	}
+
 	steps := []lifecycle.Step{setUp("s3-balancer", s3Balancer,
 		"enable Ceph's units, haproxy and keepalived on "+m.Name, "Check haproxy and keepalived", m.startS3Balancer)}
 	if slices.Contains([]string{"ncn-s001", "ncn-s002", "ncn-s003"}, m.Name) {
@@ -164,14 +168,14 @@ func (m machine) joinSpire(ctx context.Context) error {
 	})
 }
 
-// runOnAnyMaster tries a command on each master until it succeeds, and then calls then with its
-// output. It does nothing if the inventory has no masters.
-func (m machine) runOnAnyMaster(ctx context.Context, cmd lifecycle.Command, then func([]byte) error) error {
+// runOnAnyMaster tries a command on each master until it succeeds, and passes its output to
+// onSuccess. It does nothing if the inventory has no masters.
+func (m machine) runOnAnyMaster(ctx context.Context, cmd lifecycle.Command, onSuccess func([]byte) error) error {
 	masters, err := m.listRole(ctx, lifecycle.Master)
 	for _, master := range masters {
 		var out lifecycle.Result
 		if out, err = master.run(ctx, cmd); err == nil {
-			return then(out.Stdout)
+			return onSuccess(out.Stdout)
 		}
 	}
 	if err == nil {
@@ -216,7 +220,7 @@ func checkCephImagesNotLocal(ctx context.Context, t ncn.Task) error {
 					"redeploy_monitoring_stack_to_nexus.sh of docs-csm", image)
 			}
 		}
-		break
+		break // one node's response covers the whole cluster
 	}
 	return err
 }

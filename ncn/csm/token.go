@@ -58,23 +58,24 @@ func (t *keycloakTokens) Token(ctx context.Context, fresh bool) (lifecycle.Secre
 
 // requestTokenWithRetry requests a token. If Keycloak rejects the secret and Credentials is a
 // cache, it invalidates the cached secret and tries once more.
-func (t *keycloakTokens) requestTokenWithRetry(ctx context.Context) (token lifecycle.Secret, end time.Time, err error) {
-	token, end, err = t.requestToken(ctx)
-	if f, ok := t.cfg.Credentials.(lifecycle.Invalidator); ok && lifecycle.KindOf(err) == lifecycle.Unauthenticated {
-		f.Invalidate(t.cfg.Name)
+func (t *keycloakTokens) requestTokenWithRetry(ctx context.Context) (lifecycle.Secret, time.Time, error) {
+	token, expiry, err := t.requestToken(ctx)
+	source, isCache := t.cfg.Credentials.(lifecycle.Invalidator)
+	if isCache && lifecycle.KindOf(err) == lifecycle.Unauthenticated {
+		source.Invalidate(t.cfg.Name)
 		return t.requestToken(ctx)
 	}
-	return token, end, err
+	return token, expiry, err
 }
 
-func (t *keycloakTokens) requestToken(ctx context.Context) (none lifecycle.Secret, end time.Time, err error) {
+func (t *keycloakTokens) requestToken(ctx context.Context) (none lifecycle.Secret, expiry time.Time, err error) {
 	if t.cfg.Credentials == nil || t.cfg.Name == "" {
-		return none, end, lifecycle.Invalid.Errorf(
+		return none, expiry, lifecycle.Invalid.Errorf(
 			"TokensConfig needs Credentials and Name to fetch a token: correct the configuration")
 	}
 	cred, err := t.cfg.Credentials.Credential(ctx, t.cfg.Name)
 	if err != nil {
-		return none, end, err
+		return none, expiry, err
 	}
 
 	var response struct {
@@ -94,11 +95,11 @@ func (t *keycloakTokens) requestToken(ctx context.Context) (none lifecycle.Secre
 		Secrets:    []lifecycle.Secret{cred.Password},
 	}, &response)
 	if err != nil {
-		return none, end, err
+		return none, expiry, err
 	}
 
 	if response.AccessToken == "" {
-		return none, end, lifecycle.Unavailable.Errorf("Keycloak responded without a token: check its log")
+		return none, expiry, lifecycle.Unavailable.Errorf("Keycloak responded without a token: check its log")
 	}
 	return lifecycle.NewSecret(response.AccessToken), tokenExpiry(start, response.ExpiresIn), nil
 }

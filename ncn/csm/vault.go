@@ -22,9 +22,10 @@ type VaultConfig struct {
 }
 
 type vaultClient struct {
-	configErr            error
-	path                 string
-	http, freshTokenHTTP *httpx.Client // with the cached token, and with a fresh token
+	configErr      error
+	path           string
+	http           *httpx.Client // sends the cached token
+	freshTokenHTTP *httpx.Client // requests a new token first
 }
 
 // NewVault returns a [lifecycle.Credentials] backed by the site's Vault. It reads the credential
@@ -42,11 +43,13 @@ func NewVault(cfg VaultConfig) lifecycle.Credentials {
 	if cfg.Tokens == nil {
 		v.configErr = lifecycle.Invalid.Errorf("VaultConfig.Tokens is nil: set one, such as csm.NewVaultLogin(…)")
 	}
+
 	open := func(tokens lifecycle.TokenSource) *httpx.Client {
 		return httpx.New(httpx.Config{Service: "Vault", URL: joinGatewayURL(cfg.URL, "/v1"),
 			HTTP: clientWithVaultTokenHeader(cfg.HTTP), Tokens: tokens, MaxBytes: 1 << 20})
 	}
-	v.http, v.freshTokenHTTP = open(cfg.Tokens), open(freshTokenSource{cfg.Tokens})
+	v.http = open(cfg.Tokens)
+	v.freshTokenHTTP = open(freshTokenSource{cfg.Tokens})
 	return v
 }
 
@@ -65,6 +68,7 @@ func (v *vaultClient) lookupCredential(ctx context.Context, name string) (none l
 	if v.configErr != nil {
 		return none, v.configErr
 	}
+
 	var response struct {
 		Data *struct{ Username, Password string } `json:"data"`
 	}
@@ -160,13 +164,13 @@ func (l *vaultLogin) Token(ctx context.Context, fresh bool) (lifecycle.Secret, e
 	return token, lifecycle.Wrap(err, "")
 }
 
-func (l *vaultLogin) logInWithJWT(ctx context.Context) (none lifecycle.Secret, end time.Time, err error) {
+func (l *vaultLogin) logInWithJWT(ctx context.Context) (none lifecycle.Secret, expiry time.Time, err error) {
 	if l.cfg.JWT == nil || l.cfg.Role == "" {
-		return none, end, lifecycle.Invalid.Errorf("VaultLoginConfig needs Role and JWT: correct the configuration")
+		return none, expiry, lifecycle.Invalid.Errorf("VaultLoginConfig needs Role and JWT: correct the configuration")
 	}
 	jwt, err := l.cfg.JWT.Token(ctx, true)
 	if err != nil {
-		return none, end, err
+		return none, expiry, err
 	}
 
 	var response struct {
@@ -187,15 +191,17 @@ func (l *vaultLogin) logInWithJWT(ctx context.Context) (none lifecycle.Secret, e
 		Secrets:    []lifecycle.Secret{jwt},
 	}, &response)
 	if lifecycle.KindOf(err) == lifecycle.Denied {
-		return none, end, lifecycle.Unauthenticated.Errorf("Vault rejected the service account for its role %.100q; "+
-			"bind them, or correct the role: %w", l.cfg.Role, redactResponseDetail(err, "Vault"))
+		return none, expiry, lifecycle.Unauthenticated.Errorf(
+			"Vault rejected the service account for its role %.100q; "+
+				"bind them, or correct the role: %w",
+			l.cfg.Role, redactResponseDetail(err, "Vault"))
 	}
 	if err != nil {
-		return none, end, redactResponseDetail(err, "Vault")
+		return none, expiry, redactResponseDetail(err, "Vault")
 	}
 
 	if response.Auth.Token == "" {
-		return none, end, lifecycle.Unavailable.Errorf("Vault responded to a login without a token: check its log")
+		return none, expiry, lifecycle.Unavailable.Errorf("Vault responded to a login without a token: check its log")
 	}
 	seconds, _ := response.Auth.Lease.Int64() // a malformed number counts as 0
 	return lifecycle.NewSecret(response.Auth.Token), tokenExpiry(start, seconds), nil

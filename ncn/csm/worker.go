@@ -45,6 +45,7 @@ func (exclusion) Plan(ctx context.Context, t ncn.Task) (json.RawMessage, error) 
 	if t.Op == ncn.OpPreRebuild {
 		return nil, ncn.NotNeeded
 	}
+
 	label := "iuf-prevent-reboot"
 	if t.Outline.Erases {
 		label = "iuf-prevent-rollout"
@@ -141,14 +142,17 @@ func (p *plugin) checkEnoughServers(ctx context.Context, t ncn.Task, feature str
 		} else if serves {
 			serving++
 		}
+		// Workers that are already out of service count toward the job's own concurrency.
 		if serving+min(busy, headroom) >= minServers+headroom {
 			return nil
 		}
 	}
 
-	what, advice := "DVS with a running CPS pod", "see lsmod and cray cps deployment list"
+	what := "DVS with a running CPS pod"
+	advice := "see lsmod and cray cps deployment list"
 	if feature == featureISCSITarget {
-		what, advice = "an enabled iSCSI target with LUNs", "see systemctl status sbps-marshal and targetcli ls"
+		what = "an enabled iSCSI target with LUNs"
+		advice = "see systemctl status sbps-marshal and targetcli ls"
 	}
 	if headroom > 0 {
 		advice += ", or run fewer nodes at once"
@@ -162,6 +166,7 @@ func (p *plugin) servesComputeNodes(ctx context.Context, worker machine, feature
 	if !has || feature != featureDVS || p.CPS == nil {
 		return has, ctx.Err()
 	}
+
 	pods, err := p.listProjectors(ctx, worker.Name)
 	if errors.Is(err, lifecycle.NotFound) { // the site has DVS without CPS
 		return true, nil
@@ -178,7 +183,8 @@ func waitForISCSITarget(t ncn.Task) []lifecycle.Step {
 	}
 	m := machineOf(t)
 	const advice = "see targetcli ls (" + waiveISCSITargets + " can be waived)"
-	return wait{m.Name + " to serve its LUNs", advice, servicesTimeout(m.site)}.step(m.site,
+	w := wait{what: m.Name + " to serve its LUNs", advice: advice, timeout: servicesTimeout(m.site)}
+	return w.step(m.site,
 		lifecycle.Step{
 			Summary: "wait for " + m.Name + " to serve its LUNs",
 			Help:    "Check sbps-marshal on the worker, then continue the job.",
@@ -211,6 +217,7 @@ func checkNoCustomArgoHooks(ctx context.Context, t ncn.Task) error {
 	hooks, err := listOptionalKubeObjects(ctx, t, kube.ObjectQuery{
 		Group: "cray-nls.hpe.com", Version: "v1", Resource: "hooks", Namespace: "argo",
 	})
+
 	var foreign []string
 	for _, hook := range hooks {
 		isSelected := slices.ContainsFunc([]string{"before-all", "before-each", "after-each", "after-all"},
