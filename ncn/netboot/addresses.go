@@ -34,32 +34,33 @@ type scanResult struct {
 }
 
 func newAddressIndex(j orderReader) *addressIndex {
-	x := &addressIndex{journal: j, scanLock: make(chan struct{}, 1)}
-	x.last.Store(&scanResult{})
-	return x
+	idx := &addressIndex{journal: j, scanLock: make(chan struct{}, 1)}
+	idx.last.Store(&scanResult{})
+	return idx
 }
 
 // find returns the live order for an address. It returns the zero order if there is none, or if two
 // nodes share the address. Before concluding that there is no order, it waits for a scan that
 // started after the call.
-func (idx *addressIndex) find(ctx context.Context, addr netip.Addr) (_ *order, err error) {
-	var orders []*order
-	for needed := idx.started.Load() + 1; ; {
+func (idx *addressIndex) find(ctx context.Context, addr netip.Addr) (*order, error) {
+	needed := idx.started.Load() + 1
+	for {
 		scanned := idx.last.Load().number
-		if orders, err = idx.readLiveOrders(ctx, addr); err != nil {
+		orders, err := idx.readLiveOrders(ctx, addr)
+		if err != nil {
 			return nil, err
 		}
-		if len(orders) == 1 || scanned >= needed {
-			break
+		if len(orders) == 1 {
+			return orders[0], nil
 		}
+		if scanned >= needed {
+			return &order{}, nil
+		}
+
 		if err := idx.awaitScan(ctx, scanned+1, scanInterval); err != nil {
 			return nil, err
 		}
 	}
-	if len(orders) != 1 {
-		return &order{}, nil
-	}
-	return orders[0], nil
 }
 
 // readLiveOrders returns the live orders for an address, from the runs that the last scan found.
@@ -117,6 +118,7 @@ func (idx *addressIndex) scan(ctx context.Context) (map[netip.Addr][]string, err
 	if err != nil {
 		return nil, err
 	}
+
 	index := map[netip.Addr][]string{}
 	for _, run := range open {
 		if run.ReadOnly || journal.IsJob(run.Kind) || run.Err != nil {

@@ -130,13 +130,16 @@ func templateNode(ctx context.Context, nodes bootsrv.Nodes, t terms) (*bootsrv.N
 	if err != nil {
 		return nil, err
 	}
+
 	attributes := map[string]string{}
 	maps.Copy(attributes, node.Attributes)
 	attributes["_order"] = t.ID
 	attributes["_image_path"] = t.Image.Path
 	attributes["_image_version"] = t.Image.Version
 	attributes["_mirror"] = strconv.Itoa(t.Mirror)
-	node.Attributes, node.Addrs, node.UUID = attributes, t.Addrs, cmp.Or(t.UUID, node.UUID)
+	node.Attributes = attributes
+	node.Addrs = t.Addrs
+	node.UUID = cmp.Or(t.UUID, node.UUID)
 	return &node, nil
 }
 
@@ -183,10 +186,7 @@ func (d *director) handleIPXE(ctx context.Context, from netip.Addr) (body []byte
 
 	// The run ID in the ticket lets any server find the order, even after the run has ended.
 	ticket := rand.Text() + "." + o.run
-	o, err = readEvents(ctx, d.reader, o.run)
-	if err == nil && o.stage == ncn.InstallArmed {
-		o, err = d.report(ctx, o.run, event{Type: eventFetched, Ticket: hashOf(ticket)})
-	}
+	o, err = d.recordFetchIfArmed(ctx, o.run, ticket)
 	if err != nil {
 		return []byte(bootFromDisk), "", asServerError(err)
 	}
@@ -196,6 +196,18 @@ func (d *director) handleIPXE(ctx context.Context, from netip.Addr) (body []byte
 
 	const script = "#!ipxe\nset lifecycle lifecycle.url=%[1]s lifecycle.ticket=%[2]s\nchain %[1]s/kickstart/%[3]s\n"
 	return fmt.Appendf(nil, script, d.files.BaseURL, ticket, bootScriptName(o.Image)), o.Node, nil
+}
+
+// recordFetchIfArmed reads the run's order again, and stores the ticket if it is still armed.
+func (d *director) recordFetchIfArmed(ctx context.Context, run, ticket string) (*order, error) {
+	o, err := readEvents(ctx, d.reader, run)
+	if err != nil {
+		return nil, err
+	}
+	if o.stage != ncn.InstallArmed {
+		return o, nil
+	}
+	return d.report(ctx, o.run, event{Type: eventFetched, Ticket: hashOf(ticket)})
 }
 
 func bootScriptName(image ncn.ImageRef) string { return image.Path + ".ipxe" }
@@ -232,6 +244,7 @@ func (d *director) authenticate(ctx context.Context, from netip.Addr, m message)
 	if lifecycle.CheckRunID(run) != nil || len(m.only("secret")) < minSecretBytes {
 		return nil, errWrongTicket
 	}
+
 	o, err := readEvents(ctx, d.reader, run)
 	if err != nil {
 		return nil, asServerError(err)
@@ -273,7 +286,11 @@ func (d *director) handleBegin(ctx context.Context, o *order, m message) (_ stri
 	case !o.mayWrite():
 		return "", lifecycle.Denied.Errorf("the permission to install this node is no longer valid")
 	}
+	return formatPermission(o), nil
+}
 
+// formatPermission returns the response that lets the installer erase the order's devices.
+func formatPermission(o *order) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "order %s\nimage-path %s\nimage-version %s\n", o.ID, o.Image.Path, o.Image.Version)
 	for _, path := range o.devices {
@@ -282,7 +299,7 @@ func (d *director) handleBegin(ctx context.Context, o *order, m message) (_ stri
 	for _, key := range o.AuthorizedKeys {
 		fmt.Fprintf(&b, "authorized-key %s\n", key)
 	}
-	return b.String(), nil
+	return b.String()
 }
 
 // judgeRequest returns the devices to erase, or an error with the reason for rejecting the request.

@@ -57,9 +57,7 @@ var (
 
 // Check returns a [lifecycle.Invalid] error if the configuration is invalid. It does no I/O.
 func (c Config) Check() error {
-	invalid := func(format string, args ...any) error {
-		return lifecycle.Invalid.Errorf(format, args...)
-	}
+	invalid := lifecycle.Invalid.Errorf
 	switch {
 	case c.Journal == nil:
 		return invalid("Config.Journal is nil: set the site's journal")
@@ -87,7 +85,12 @@ func (c Config) Check() error {
 	if c.Listen == "" {
 		return nil
 	}
+	return c.checkListen()
+}
 
+// checkListen returns an error unless nodes could reach the listener at the server's URL.
+func (c Config) checkListen() error {
+	invalid := lifecycle.Invalid.Errorf
 	if _, port, err := net.SplitHostPort(c.Listen); err != nil || port == "" || port == "0" {
 		return invalid("the listen address %q has no port: use the form :8080 or 10.0.0.1:8080", c.Listen)
 	}
@@ -394,22 +397,22 @@ func (i *Installer) Arm(ctx context.Context, o ncn.InstallOrder) error {
 	return lifecycle.Wrap(i.arm(ctx, o), o.Node.Name)
 }
 
-func (i *Installer) arm(ctx context.Context, o ncn.InstallOrder) error {
-	current, err := i.readOwnOrder(ctx, o)
+func (i *Installer) arm(ctx context.Context, request ncn.InstallOrder) error {
+	current, err := i.readOwnOrder(ctx, request)
 	if err != nil {
 		return err
 	}
 	wasStopped := current.disarmed || current.runHasEnded
 	wasWithdrawn := current.stage == ncn.InstallRefused && wasStopped
-	if current.ID == o.ID && !wasWithdrawn {
+	if current.ID == request.ID && !wasWithdrawn {
 		return i.listener.ensureServed(ctx)
 	}
 
-	t, err := i.checkOrder(ctx, o)
+	t, err := i.checkOrder(ctx, request)
 	if err != nil {
 		return err
 	}
-	previous, err := readNewestOrder(ctx, i.cfg.Journal, o.Node.Name)
+	previous, err := readNewestOrder(ctx, i.cfg.Journal, request.Node.Name)
 	if err != nil {
 		return err
 	}
@@ -422,19 +425,19 @@ func (i *Installer) arm(ctx context.Context, o ncn.InstallOrder) error {
 	if err != nil {
 		return err
 	}
-	if armed.ID != o.ID || armed.disarmed {
+	if armed.ID != request.ID || armed.disarmed {
 		return lifecycle.Conflict.Errorf("the node was disarmed while it was being armed: find out who disarmed it")
 	}
 	return nil
 }
 
 // readOwnOrder returns the order stored in the run that ctx belongs to.
-func (i *Installer) readOwnOrder(ctx context.Context, o ncn.InstallOrder) (*order, error) {
+func (i *Installer) readOwnOrder(ctx context.Context, request ncn.InstallOrder) (*order, error) {
 	if i.err != nil {
 		return nil, i.err
 	}
 	run, inRun := lifecycle.ExecutionFrom(ctx)
-	if !inRun || run.Target != o.Node.Name || o.ID == "" {
+	if !inRun || run.Target != request.Node.Name || request.ID == "" {
 		return nil, lifecycle.Invalid.Errorf("an order needs an ID, and a run on its node: use ncn.Rebuild")
 	}
 	current, err := readOrder(ctx, i.cfg.Journal, run.Run)
@@ -456,18 +459,18 @@ func (*Installer) RequiresAdmission() bool { return true }
 // Admit allows an installer that has asked for permission to begin. The admission expires after two
 // minutes, or earlier if the job is canceled or the run changes owner or starts ending. Until then
 // the installer may begin, even if the owner has died. Calling Admit again renews the admission.
-func (i *Installer) Admit(ctx context.Context, o ncn.InstallOrder) error {
-	return lifecycle.Wrap(i.admit(ctx, o), o.Node.Name)
+func (i *Installer) Admit(ctx context.Context, request ncn.InstallOrder) error {
+	return lifecycle.Wrap(i.admit(ctx, request), request.Node.Name)
 }
 
-func (i *Installer) admit(ctx context.Context, o ncn.InstallOrder) error {
-	current, err := i.readOwnOrder(ctx, o)
+func (i *Installer) admit(ctx context.Context, request ncn.InstallOrder) error {
+	current, err := i.readOwnOrder(ctx, request)
 	if err != nil {
 		return err
 	}
 	i.listener.tryToListen(ctx)
-	if current.ID != o.ID {
-		return lifecycle.Precondition.Errorf("the installation %s is not armed: arm the node first", o.ID)
+	if current.ID != request.ID {
+		return lifecycle.Precondition.Errorf("the installation %s is not armed: arm the node first", request.ID)
 	}
 
 	isFresh := current.isAdmitted(time.Now().Add(admissionLifetime / 2))

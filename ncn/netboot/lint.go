@@ -59,11 +59,12 @@ func lintImages(ctx context.Context, cfg bootsrv.Config, images []ncn.ImageRef) 
 			return nil, err
 		}
 		for _, node := range nodes {
-			l, err := lintOrder(ctx, cfg, terms{Node: node.Name, Addrs: node.Addrs, Image: image})
+			linted, err := lintOrder(ctx, cfg, terms{Node: node.Name, Addrs: node.Addrs, Image: image})
 			if err != nil {
 				return nil, err
 			}
-			all = mergeFindings(all, l.findings, node.Name, cfg.Nodes != nil)
+			namesNodes := cfg.Nodes != nil
+			all = mergeFindings(all, linted.findings, node.Name, namesNodes)
 		}
 	}
 	return all, nil
@@ -83,12 +84,15 @@ func listNodes(ctx context.Context, nodes bootsrv.Nodes) (all []*bootsrv.Node, e
 	return all, err
 }
 
+// mergeFindings adds a node's findings to all, without duplicates. With namesNodes, each finding
+// also counts and lists the nodes that it affects.
 func mergeFindings(all, more []bootsrv.Finding, node string, namesNodes bool) []bootsrv.Finding {
 	const maxNamedNodes = 10
 	for _, f := range more {
 		i := slices.IndexFunc(all, func(old bootsrv.Finding) bool { return old.File == f.File && old.Text == f.Text })
 		if i < 0 {
-			i, all = len(all), append(all, f)
+			i = len(all)
+			all = append(all, f)
 		}
 		if !namesNodes || slices.Contains(all[i].Nodes, node) {
 			continue
@@ -107,6 +111,7 @@ func findImages(ctx context.Context, content bootsrv.Content) ([]ncn.ImageRef, e
 	if err != nil {
 		return nil, err
 	}
+
 	var images []ncn.ImageRef
 	for _, name := range names {
 		path, isBootScript := strings.CutSuffix(strings.TrimSuffix(name, ".tmpl"), ".ipxe")
@@ -287,24 +292,32 @@ func (l *linter) reach(ctx context.Context, found []string, path string) []strin
 	}
 	found = append(found, path)
 	text := l.load(ctx, path)
-	for _, next := range l.pathsIn(withoutComments(text), strings.HasPrefix(text, "#!ipxe")) {
+	references := l.pathsIn
+	if strings.HasPrefix(text, "#!ipxe") {
+		references = l.pathsInIPXE
+	}
+	for _, next := range references(withoutComments(text)) {
 		found = l.reach(ctx, found, next)
 	}
 	return found
 }
 
 // pathsIn returns the paths on this server that text references, except those with variables.
-func (l *linter) pathsIn(text string, isIPXE bool) []string {
+func (l *linter) pathsIn(text string) []string {
 	var paths []string
 	for _, m := range l.reference.FindAllStringSubmatch(text, -1) {
 		if !strings.ContainsAny(m[1], "$*") && !strings.HasSuffix(m[1], "/") {
 			paths = append(paths, strings.TrimRight(m[1], "}"))
 		}
 	}
-	if isIPXE {
-		for _, m := range relativeFile.FindAllStringSubmatch(text, -1) {
-			paths = append(paths, "/kickstart/"+m[1])
-		}
+	return paths
+}
+
+// pathsInIPXE is like pathsIn, but includes the files that iPXE fetches relative to the script.
+func (l *linter) pathsInIPXE(text string) []string {
+	paths := l.pathsIn(text)
+	for _, m := range relativeFile.FindAllStringSubmatch(text, -1) {
+		paths = append(paths, "/kickstart/"+m[1])
 	}
 	return paths
 }
@@ -314,6 +327,7 @@ func (l *linter) load(ctx context.Context, path string) string {
 	if text, ok := l.texts[path]; ok {
 		return text
 	}
+
 	l.texts[path] = ""
 	name, isFile := strings.CutPrefix(l.fileOf(path), "kickstarts/")
 	if !isFile {
@@ -353,7 +367,7 @@ func (l *linter) lintBootScript(ctx context.Context, path string) (kernels int) 
 	}
 	for _, line := range kernelLine.FindAllString(l.expandSettings(withoutComments(script)), -1) {
 		l.lintVariables(path, line)
-		named := l.pathsIn(line, true)
+		named := l.pathsInIPXE(line)
 		if slices.ContainsFunc(named, func(p string) bool { return strings.HasPrefix(l.load(ctx, p), "#!ipxe") }) {
 			continue // the chained script is checked separately
 		}
@@ -364,7 +378,7 @@ func (l *linter) lintBootScript(ctx context.Context, path string) (kernels int) 
 		}
 		parameters := templateParameter.FindAllStringSubmatch(line, -1)
 		for _, m := range parameters {
-			l.lintInstallTemplate(ctx, path, l.pathsIn(m[1], false))
+			l.lintInstallTemplate(ctx, path, l.pathsIn(m[1]))
 		}
 		if len(parameters) == 0 { // an installer that this package does not know
 			l.lintInstallTemplate(ctx, path, named)
@@ -430,17 +444,19 @@ func (l *linter) lintInstallTemplate(ctx context.Context, script string, paths [
 	for _, path := range paths {
 		reached = l.reach(ctx, reached, path)
 	}
+
 	var all, template string
 	for _, path := range reached {
 		if text := l.texts[path]; text != "" {
-			all, template = all+withoutComments(text)+"\n", cmp.Or(template, path)
+			all += withoutComments(text) + "\n"
+			template = cmp.Or(template, path)
 			l.lintGuardPlace(path, text)
 		}
 	}
 	l.installs = append(l.installs, all)
 
 	switch {
-	case template == "" && slices.ContainsFunc(paths, l.isReportedOrSkipped):
+	case template == "" && slices.ContainsFunc(paths, l.isReportedOrSkipped): // nothing more to report
 	case template == "":
 		l.report(script, "names no install template that can be checked for the guard: put the template into "+
 			"kickstarts/ as a text file, and name it on the kernel line")

@@ -165,8 +165,10 @@ func (l *listener) listen(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	server, stopped := l.server.HTTPServer(""), make(chan struct{})
-	l.serving, l.stopped = server, stopped
+	server := l.server.HTTPServer("")
+	stopped := make(chan struct{})
+	l.serving = server
+	l.stopped = stopped
 	go func() {
 		defer close(stopped)
 		_ = server.Serve(socket) // after a failure, the next call listens again
@@ -185,6 +187,7 @@ func (l *listener) close(ctx context.Context) error {
 	if server == nil {
 		return nil
 	}
+
 	defer func() { <-stopped }()
 	ctx, cancel := context.WithTimeout(ctx, shutdownGrace)
 	defer cancel()

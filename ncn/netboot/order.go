@@ -49,6 +49,7 @@ type event struct {
 	Type eventType `json:"-"`
 	Time time.Time `json:"-"`
 
+	// Each comment names the event types that set the field.
 	Terms    *terms   `json:"terms,omitempty"`    // arm
 	Rev      int64    `json:"rev,omitempty"`      // arm, admit: the last record of the run at that time
 	Ticket   string   `json:"ticket,omitempty"`   // fetched, asked: a hash
@@ -109,7 +110,10 @@ func (o *order) isAdmitted(now time.Time) bool {
 // mayWrite reports whether the installer may be given its devices.
 func (o *order) mayWrite() bool { return o.stage == ncn.InstallBegun && !o.disarmed && !o.runHasEnded }
 
-func (o *order) refuse(reason string) { o.stage, o.reason = ncn.InstallRefused, reason }
+func (o *order) refuse(reason string) {
+	o.stage = ncn.InstallRefused
+	o.reason = reason
+}
 
 // apply applies an event to the order. An event that lost a race is ignored.
 func (o *order) apply(e event) {
@@ -123,13 +127,16 @@ func (o *order) apply(e event) {
 			o.refuse("the node was disarmed")
 		}
 	case e.Type == eventFetched && o.stage == ncn.InstallArmed:
-		o.fetches, o.ticket = o.fetches+1, e.Ticket
+		o.fetches++
+		o.ticket = e.Ticket
 		if o.fetches > maxFetches {
 			o.refuse(fmt.Sprintf("the installer was booted %d times and never requested permission to erase: "+
 				"check the console", maxFetches))
 		}
 	case e.Type == eventAsked && o.stage == ncn.InstallArmed && e.Ticket == o.ticket:
-		o.stage, o.secret, o.devices = ncn.InstallAsking, e.Secret, e.Devices
+		o.stage = ncn.InstallAsking
+		o.secret = e.Secret
+		o.devices = e.Devices
 		if e.Reason != "" {
 			o.refuse(e.Reason)
 		}
@@ -138,9 +145,11 @@ func (o *order) apply(e event) {
 	case e.Type == eventBegun && o.stage == ncn.InstallAsking && isFromInstaller && o.admit.Type != "":
 		o.stage = ncn.InstallBegun
 	case e.Type == eventDone && o.stage == ncn.InstallBegun && isFromInstaller:
-		o.stage, o.hostKeys = ncn.InstallDone, e.HostKeys
+		o.stage = ncn.InstallDone
+		o.hostKeys = e.HostKeys
 	case e.Type == eventFailed && o.stage == ncn.InstallBegun && isFromInstaller:
-		o.stage, o.reason = ncn.InstallFailed, e.Reason
+		o.stage = ncn.InstallFailed
+		o.reason = e.Reason
 	}
 }
 
@@ -173,6 +182,7 @@ func readEvents(ctx context.Context, j orderReader, run string) (*order, error) 
 	if err != nil {
 		return nil, err
 	}
+
 	o := &order{}
 	for _, r := range requests {
 		name, isEvent := strings.CutPrefix(r.Action, actionPrefix)
@@ -232,6 +242,7 @@ func newAppendFunc(j journal.Journal, actor string, allowed ...eventType) append
 		if !slices.Contains(allowed, e.Type) {
 			return nil, lifecycle.Internal.Errorf("%s must not send the event %q", actor, e.Type)
 		}
+
 		text, err := json.Marshal(e)
 		if err != nil {
 			return nil, err
