@@ -59,14 +59,15 @@ func (r *Runner) defaultUser() string {
 // loadIdentity fills in id. It re-reads the keys for each connection, because keys are rotated. The
 // caller must call id.closeAgentConn, even after an error.
 func (r *Runner) loadIdentity(ctx context.Context, p peer, id *identity) error {
-	user := cmp.Or(r.cfg.User, p.settings.user, r.jumpUser)
-	id.user, id.signers = cmp.Or(user, r.defaultUser()), slices.Clone(r.cfg.Signers)
-	agentKeys, agentErr := id.listAgentKeys(ctx, r.cfg.AgentSocket)
+	userName := cmp.Or(r.cfg.User, p.settings.user, r.jumpUser)
+	id.user = cmp.Or(userName, r.defaultUser())
+	id.signers = slices.Clone(r.cfg.Signers)
+	agentKeys, keyErrs := id.listAgentKeys(ctx, r.cfg.AgentSocket) // reported only if a key is missing
 
 	if r.cfg.KeyFile != "" {
 		signer, err := r.signerFromKeyFile(r.cfg.KeyFile, agentKeys)
 		if err != nil {
-			return p.errorf(lifecycle.Invalid, "private key %s: %w", r.cfg.KeyFile, errors.Join(err, agentErr))
+			return p.errorf(lifecycle.Invalid, "private key %s: %w", r.cfg.KeyFile, errors.Join(err, keyErrs))
 		}
 		id.signers = append(id.signers, signer)
 	}
@@ -79,14 +80,15 @@ func (r *Runner) loadIdentity(ctx context.Context, p peer, id *identity) error {
 		if err != nil {
 			return p.errorf(lifecycle.Invalid, "credential %q: %w", r.cfg.Credential, err)
 		}
-		id.user, id.signers = cmp.Or(user, cred.Username, r.defaultUser()), append(id.signers, signer)
+		id.user = cmp.Or(userName, cred.Username, r.defaultUser())
+		id.signers = append(id.signers, signer)
 	}
 
 	// Like OpenSSH, skip an IdentityFile that is unusable.
 	for _, name := range p.settings.identityFiles {
 		signer, err := r.signerFromKeyFile(name, agentKeys)
 		if err != nil {
-			agentErr = errors.Join(agentErr, fmt.Errorf("IdentityFile %s: %w", name, err))
+			keyErrs = errors.Join(keyErrs, fmt.Errorf("IdentityFile %s: %w", name, err))
 		} else if findSigner(id.signers, signer.PublicKey()) == nil {
 			id.signers = append(id.signers, signer)
 			_ = id.prependCertificateSigner(strings.TrimSuffix(name, ".pub") + "-cert.pub")
@@ -104,10 +106,14 @@ func (r *Runner) loadIdentity(ctx context.Context, p peer, id *identity) error {
 	}
 	if len(id.signers) == 0 {
 		return p.errorf(lifecycle.Invalid, "no key to log in with: %w",
-			cmp.Or(agentErr, errors.New("configure a key file, or an SSH agent (SSH_AUTH_SOCK)")))
+			cmp.Or(keyErrs, errors.New("configure a key file, or an SSH agent (SSH_AUTH_SOCK)")))
 	}
+	return r.addCertificate(p, id)
+}
 
-	// Like OpenSSH, ignore an unusable certificate unless it was configured explicitly.
+// addCertificate offers the user certificate first. Like OpenSSH, it ignores an unusable
+// certificate unless that was configured explicitly.
+func (r *Runner) addCertificate(p peer, id *identity) error {
 	switch {
 	case r.cfg.CertificateFile != "":
 		if err := id.prependCertificateSigner(r.cfg.CertificateFile); err != nil {

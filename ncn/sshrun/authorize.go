@@ -25,14 +25,16 @@ func (c Config) KeysToAuthorize(listed []string) ([]string, error) {
 	}
 	line := strings.TrimSpace(string(ssh.MarshalAuthorizedKey(key)))
 	certificate, hasCertificate := c.readCertificate()
+
+	const asKey, asAuthority = false, true
 	switch {
 	case len(listed) == 0 && hasCertificate: // authorizing the bare key would bypass the certificate's expiry
 		return nil, lifecycle.Invalid.Errorf(`the key has a certificate: list its authority as "cert-authority KEY"`)
 	case len(listed) == 0:
 		return []string{line}, nil
-	case listsKey(listed, key, false):
+	case listsKey(listed, key, asKey):
 		return listed, nil
-	case hasCertificate && listsKey(listed, certificate.SignatureKey, true):
+	case hasCertificate && listsKey(listed, certificate.SignatureKey, asAuthority):
 		return listed, nil
 	}
 	return nil, lifecycle.Invalid.Errorf("a new system would not accept the key: add %q", line)

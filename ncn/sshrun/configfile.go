@@ -68,7 +68,8 @@ func (c *flatConfig) addFile(path string, outer configBlock, depth int) error {
 
 	block := outer
 	for _, line := range configLinePattern.FindAllStringSubmatch(string(text), -1) {
-		keyword, args := strings.ToLower(line[1]), argumentPattern.FindAllString(line[2], -1)
+		keyword := strings.ToLower(line[1])
+		args := argumentPattern.FindAllString(line[2], -1)
 		for i := range args {
 			args[i] = strings.ReplaceAll(args[i], `"`, "")
 		}
@@ -137,7 +138,8 @@ func (f configFile) lookUp(aliases ...string) (hostSettings, error) {
 		return hostSettings{}, nil
 	}
 
-	common, alias := readHostSettings(file, "unknown.invalid"), aliases[len(aliases)-1]
+	common := readHostSettings(file, "unknown.invalid")
+	alias := aliases[len(aliases)-1]
 	isSpecial := func(alias string) bool { return !reflect.DeepEqual(readHostSettings(file, alias), common) }
 	if i := slices.IndexFunc(aliases, isSpecial); i >= 0 {
 		alias = aliases[i]
@@ -150,6 +152,7 @@ func (f configFile) lookUp(aliases ...string) (hostSettings, error) {
 	if s.unsupported != "" {
 		return s, fmt.Errorf("%s is not supported; remove it for %s, or use a file without it", s.unsupported, alias)
 	}
+
 	s.hostName = strings.ReplaceAll(s.hostName, "%h", alias)
 	for i, name := range s.identityFiles {
 		if s.identityFiles[i], err = expandPath(strings.ReplaceAll(name, "%h", cmp.Or(s.hostName, alias))); err != nil {
@@ -228,6 +231,7 @@ func (r *Runner) jumpHostFor(p peer) (*jumpHost, error) {
 	if r.jumpDepth >= maxJumpDepth {
 		return nil, errors.New("the jump hosts form a loop; set ProxyJump none for the first one")
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.jumps[route] == nil {

@@ -120,13 +120,13 @@ func (c *conn) hasKnownHostKey() bool {
 	return c.known
 }
 
-// adoptHostKey reports whether t trusts the connection's host key. Unless the command overrides the
-// trusted keys, it also marks the key as known.
-func (c *conn) adoptHostKey(t *hostKeyVerifier) bool {
-	if t.verifyHostKey(c.key) != nil {
+// adoptHostKey reports whether the verifier trusts the connection's host key. Unless the command
+// overrides the trusted keys, it also marks the key as known.
+func (c *conn) adoptHostKey(verifier *hostKeyVerifier) bool {
+	if verifier.verifyHostKey(c.key) != nil {
 		return false
 	}
-	if t.isUnset() {
+	if verifier.isUnset() {
 		c.mu.Lock()
 		c.known = true
 		c.mu.Unlock()
@@ -137,52 +137,53 @@ func (c *conn) adoptHostKey(t *hostKeyVerifier) bool {
 func (r *Runner) connsForPeer(p peer) *peerConns {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	t := r.targets[p.connKey()]
-	if t == nil {
-		t = &peerConns{dialing: make(chan struct{}, 1)}
-		r.targets[p.connKey()] = t
+	conns := r.targets[p.connKey()]
+	if conns == nil {
+		conns = &peerConns{dialing: make(chan struct{}, 1)}
+		r.targets[p.connKey()] = conns
 	}
-	return t
+	return conns
 }
 
 // acquireConn returns a connection for one call, and whether the connection is new. The caller must
 // call releaseRef on the connection.
 func (r *Runner) acquireConn(ctx context.Context, p peer, override keyOverride) (c *conn, fresh bool, err error) {
-	t := r.connsForPeer(p)
+	conns := r.connsForPeer(p)
 	select {
-	case t.dialing <- struct{}{}:
-		defer func() { <-t.dialing }()
+	case conns.dialing <- struct{}{}:
+		defer func() { <-conns.dialing }()
 	case <-ctx.Done():
 		return nil, false, p.contextError(ctx, "waiting while another call connects")
 	}
 
 	r.mu.Lock()
-	c = t.conn
+	c = conns.conn
 	r.mu.Unlock()
 	if c != nil && override.isUnset() && c.hasKnownHostKey() && c.tryAddRef() {
 		return c, false, nil
 	}
 
-	tr, err := r.newHostKeyVerifier(ctx, p, override)
+	verifier, err := r.newHostKeyVerifier(ctx, p, override)
 	if err != nil {
 		return nil, false, err
 	}
 	if c != nil {
 		// acceptUnknown needs a new connection, because an existing one would not reveal the host's
 		// current key.
-		if !override.acceptUnknown && c.adoptHostKey(tr) && c.tryAddRef() {
+		if !override.acceptUnknown && c.adoptHostKey(verifier) && c.tryAddRef() {
 			return c, false, nil
 		}
-		r.retireConn(t, c)
+		r.retireConn(conns, c)
 	}
 
-	if c, err = r.dialWithAuthRetry(ctx, p, tr); err != nil {
+	if c, err = r.dialWithAuthRetry(ctx, p, verifier); err != nil {
 		return nil, false, err
 	}
+
 	r.mu.Lock()
 	closed := r.closed
 	if !closed {
-		t.conn = c
+		conns.conn = c
 		c.users++
 	}
 	r.mu.Unlock()
@@ -194,14 +195,14 @@ func (r *Runner) acquireConn(ctx context.Context, p peer, override keyOverride) 
 }
 
 // retireConn stops new commands from using c. Running commands continue.
-func (r *Runner) retireConn(t *peerConns, c *conn) {
+func (r *Runner) retireConn(conns *peerConns, c *conn) {
 	r.mu.Lock()
-	if t.conn == c {
-		t.conn = nil
+	if conns.conn == c {
+		conns.conn = nil
 	}
-	t.retired = slices.DeleteFunc(t.retired, func(old *conn) bool { return old.isClosed() })
+	conns.retired = slices.DeleteFunc(conns.retired, func(old *conn) bool { return old.isClosed() })
 	if !c.isClosed() {
-		t.retired = append(t.retired, c)
+		conns.retired = append(conns.retired, c)
 	}
 	r.mu.Unlock()
 	c.closeWhenIdle()
@@ -209,11 +210,12 @@ func (r *Runner) retireConn(t *peerConns, c *conn) {
 
 // dialWithAuthRetry opens a connection. If the node rejects the key and Credentials is a cache, it
 // invalidates the cached key and retries once.
-func (r *Runner) dialWithAuthRetry(ctx context.Context, p peer, tr *hostKeyVerifier) (*conn, error) {
-	c, err := r.dialOnce(ctx, p, tr)
-	if f, ok := r.cfg.Credentials.(lifecycle.Invalidator); ok && lifecycle.KindOf(err) == lifecycle.Unauthenticated {
-		f.Invalidate(r.cfg.Credential)
-		return r.dialOnce(ctx, p, tr)
+func (r *Runner) dialWithAuthRetry(ctx context.Context, p peer, verifier *hostKeyVerifier) (*conn, error) {
+	c, err := r.dialOnce(ctx, p, verifier)
+	source, isCache := r.cfg.Credentials.(lifecycle.Invalidator)
+	if isCache && lifecycle.KindOf(err) == lifecycle.Unauthenticated {
+		source.Invalidate(r.cfg.Credential)
+		return r.dialOnce(ctx, p, verifier)
 	}
 	return c, err
 }
@@ -227,7 +229,7 @@ func (r *Runner) withTimeoutUntilClosed(ctx context.Context) (context.Context, c
 }
 
 // dialOnce loads the keys and then connects, with a separate timeout for each stage.
-func (r *Runner) dialOnce(ctx context.Context, p peer, tr *hostKeyVerifier) (*conn, error) {
+func (r *Runner) dialOnce(ctx context.Context, p peer, verifier *hostKeyVerifier) (*conn, error) {
 	loading, cancel := r.withTimeoutUntilClosed(ctx)
 	id := &identity{}
 	defer id.closeAgentConn()
@@ -250,7 +252,8 @@ func (r *Runner) dialOnce(ctx context.Context, p peer, tr *hostKeyVerifier) (*co
 		}
 		return nil, p.errorf(lifecycle.Unavailable, "%w (nothing was run)", err)
 	}
-	c, err := r.performHandshake(dialing, p, tr, transport, id)
+
+	c, err := r.performHandshake(dialing, p, verifier, transport, id)
 	if err != nil {
 		if ctx.Err() != nil {
 			return nil, p.contextError(ctx, "connecting")
@@ -262,15 +265,16 @@ func (r *Runner) dialOnce(ctx context.Context, p peer, tr *hostKeyVerifier) (*co
 
 // performHandshake authenticates both sides and starts the connection's keep-alives.
 func (r *Runner) performHandshake(
-	ctx context.Context, p peer, tr *hostKeyVerifier, transport net.Conn, id *identity,
+	ctx context.Context, p peer, verifier *hostKeyVerifier, transport net.Conn, id *identity,
 ) (*conn, error) {
-	c := &conn{slots: make(chan struct{}, r.cfg.MaxSessions), closed: make(chan struct{}), known: tr.isUnset()}
+	c := &conn{slots: make(chan struct{}, r.cfg.MaxSessions), closed: make(chan struct{}), known: verifier.isUnset()}
 	var refused error
 	checkKey := func(_ string, _ net.Addr, key ssh.PublicKey) error {
 		if c.key == nil {
-			c.key, refused = key, tr.verifyHostKey(key)
+			c.key = key
+			refused = verifier.verifyHostKey(key)
 			cert, ok := key.(*ssh.Certificate)
-			c.certified = ok && tr.checkCertificate(cert) == nil
+			c.certified = ok && verifier.checkCertificate(cert) == nil
 			return refused
 		}
 		if !sameKey(c.key, key) { // rekeying, which happens after an hour or a gigabyte
@@ -285,15 +289,16 @@ func (r *Runner) performHandshake(
 		Auth:   []ssh.AuthMethod{ssh.PublicKeys(id.signers...)},
 
 		HostKeyCallback:   checkKey,
-		HostKeyAlgorithms: tr.hostKeyAlgorithms(),
+		HostKeyAlgorithms: verifier.hostKeyAlgorithms(),
 	}
 
-	end := &closeOnReadErrorConn{Conn: bufferedConn{transport, bufio.NewReaderSize(transport, streamBuffer)}}
-	transport = end
+	wrapped := &closeOnReadErrorConn{Conn: bufferedConn{transport, bufio.NewReaderSize(transport, streamBuffer)}}
+	transport = wrapped
 	stop := context.AfterFunc(ctx, func() { _ = transport.Close() })
 	sc, chans, reqs, err := ssh.NewClientConn(transport, p.dialAddress(), config)
+	hasTimedOut := !stop()
 	switch {
-	case !stop() && err == nil:
+	case hasTimedOut && err == nil:
 		_ = sc.Close()
 		return nil, p.errorf(lifecycle.Unavailable, "no SSH handshake within %v; nothing was run", r.cfg.Timeout)
 	case refused != nil:
@@ -303,7 +308,7 @@ func (r *Runner) performHandshake(
 	}
 
 	c.client = ssh.NewClient(sc, chans, reqs)
-	end.client.Store(c.client)
+	wrapped.client.Store(c.client)
 	r.wg.Go(func() {
 		_ = c.client.Wait()
 		close(c.closed)
@@ -367,6 +372,7 @@ func (c *conn) keepAlive(every time.Duration) {
 		case <-c.closed:
 			return
 		}
+
 		responded := make(chan struct{})
 		go func() {
 			defer close(responded)

@@ -37,21 +37,21 @@ type hostKeyVerifier struct {
 // newHostKeyVerifier returns a verifier for one peer. It reads known_hosts each time, because other
 // programs change the file.
 func (r *Runner) newHostKeyVerifier(ctx context.Context, p peer, override keyOverride) (*hostKeyVerifier, error) {
-	t := &hostKeyVerifier{peer: p, keyOverride: override, cas: r.cfg.HostCAs, file: r.cfg.KnownHosts}
-	if len(t.pins) > 0 {
-		return t, nil
+	v := &hostKeyVerifier{peer: p, keyOverride: override, cas: r.cfg.HostCAs, file: r.cfg.KnownHosts}
+	if len(v.pins) > 0 {
+		return v, nil
 	}
-	if t.file == "" && len(t.cas) == 0 {
+	if v.file == "" && len(v.cas) == 0 {
 		return nil, p.errorf(lifecycle.Invalid, "no host can be trusted: set Config.KnownHosts or HostCAs")
 	}
 
-	known, err := readKnownHosts(t.file)
+	known, err := readKnownHosts(v.file)
 	if err != nil {
 		return nil, p.errorf(lifecycle.Invalid, "known hosts: %w", err)
 	}
-	t.known = known
-	t.shared, err = r.readSharedHostKeys(ctx, p)
-	return t, err
+	v.known = known
+	v.shared, err = r.readSharedHostKeys(ctx, p)
+	return v, err
 }
 
 // trustedCAs returns the keys that may certify the peer under an address.
@@ -99,13 +99,13 @@ func (v *hostKeyVerifier) hostKeyAlgorithms() []string {
 		}
 	}
 
-	var once []string
+	var unique []string
 	for _, algo := range all {
-		if !slices.Contains(once, algo) {
-			once = append(once, algo)
+		if !slices.Contains(unique, algo) {
+			unique = append(unique, algo)
 		}
 	}
-	return once
+	return unique
 }
 
 // verifyHostKey returns a Denied error unless key is accepted for the peer.
@@ -148,13 +148,14 @@ func (v *hostKeyVerifier) checkCertificate(cert *ssh.Certificate) error {
 	if cert.CertType != ssh.HostCert {
 		return errors.New("it is not a host certificate")
 	}
+
 	var first error
 	for _, address := range v.peer.hostKeyLookupAddresses() {
-		if !slices.ContainsFunc(v.trustedCAs(address), func(ca ssh.PublicKey) bool {
-			return sameKey(ca, cert.SignatureKey)
-		}) {
+		isSigner := func(ca ssh.PublicKey) bool { return sameKey(ca, cert.SignatureKey) }
+		if !slices.ContainsFunc(v.trustedCAs(address), isSigner) {
 			continue
 		}
+
 		principal := parseHostPortPattern(address).host
 		matches := func(pattern string) bool { return wildcardMatch(pattern, principal) }
 		if i := slices.IndexFunc(cert.ValidPrincipals, matches); i >= 0 {
@@ -182,6 +183,7 @@ func (v *hostKeyVerifier) checkKeyIsKnown(key ssh.PublicKey) error {
 				"and its new key was not saved; %s, then remove the old keys with `%s`",
 			v.file, known[0].line, ssh.FingerprintSHA256(known[0].key), adviseComparison(key), v.formatRemoveCommand())
 	}
+
 	remedy := "add a host certificate"
 	if v.file != "" {
 		remedy = fmt.Sprintf("add it to %s, as with `ssh-keyscan -t %s -p %s %s >>%s`",

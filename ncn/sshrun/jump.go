@@ -25,10 +25,14 @@ type jumpHost struct {
 }
 
 func (r *Runner) newJumpHost(route string) *jumpHost {
-	cfg := r.cfg
 	comma := strings.LastIndexByte(route, ',')
 	spec := strings.TrimSpace(route[comma+1:])
-	cfg.ProxyJump, cfg.Port, cfg.Sudo, cfg.User = route[:max(comma, 0)], 0, false, ""
+
+	cfg := r.cfg
+	cfg.ProxyJump = route[:max(comma, 0)] // the preceding hops
+	cfg.Port = 0
+	cfg.Sudo = false
+	cfg.User = ""
 	address := strings.TrimPrefix(spec, "ssh://")
 	if at := strings.LastIndexByte(address, '@'); at >= 0 {
 		cfg.User, address = address[:at], address[at+1:]

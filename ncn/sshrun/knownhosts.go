@@ -45,12 +45,14 @@ func readKnownHosts(path string) (knownHosts, error) {
 // parseKnownHosts skips malformed lines, as OpenSSH does (hostfile.c).
 func parseKnownHosts(text []byte) (known knownHosts) {
 	for i, line := range strings.Split(string(text), "\n") {
-		entry, fields := knownHost{line: i + 1}, strings.Fields(line)
+		entry := knownHost{line: i + 1}
+		fields := strings.Fields(line)
 		if len(fields) == 0 {
 			continue
 		}
 		if fields[0] == markerCA || fields[0] == markerRevoked {
-			entry.marker, fields = fields[0], fields[1:]
+			entry.marker = fields[0]
+			fields = fields[1:]
 		}
 		if len(fields) < 3 || fields[0][0] == '#' || fields[0][0] == '@' {
 			continue
@@ -64,7 +66,8 @@ func parseKnownHosts(text []byte) (known knownHosts) {
 		if err != nil {
 			continue
 		}
-		entry.hosts, entry.key = fields[0], key
+		entry.hosts = fields[0]
+		entry.key = key
 		if fields[1] == entry.key.Type() || slices.Contains(signatureAlgorithmsOf(entry.key), fields[1]) {
 			known = append(known, entry)
 		}

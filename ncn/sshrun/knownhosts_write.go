@@ -4,13 +4,10 @@ import (
 	"bufio"
 	"bytes"
 	"context"
-	"crypto/hmac"
-	"crypto/sha1"
 	"encoding/base64"
 	"errors"
 	"fmt"
 	"io/fs"
-	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -59,20 +56,20 @@ func (r *Runner) SetHostKeys(ctx context.Context, node lifecycle.Node, keys []st
 			context.Cause(ctx))
 	}
 
-	keep := r.rewriteKnownHosts
+	store := r.rewriteKnownHosts
 	if r.cfg.SharedKeys != nil {
-		keep = r.storeSharedHostKeys
+		store = r.storeSharedHostKeys
 	}
-	if err := keep(ctx, p, parsed); err != nil {
+	if err := store(ctx, p, parsed); err != nil {
 		return err
 	}
 
-	t := r.connsForPeer(p)
+	conns := r.connsForPeer(p)
 	r.mu.Lock()
-	c := t.conn
+	c := conns.conn
 	r.mu.Unlock()
 	if c != nil {
-		r.retireConn(t, c)
+		r.retireConn(conns, c)
 	}
 	return nil
 }
@@ -101,19 +98,25 @@ func (r *Runner) rewriteKnownHosts(ctx context.Context, p peer, keys []ssh.Publi
 		return err
 	}
 
-	temp, err := renameio.NewPendingFile(file, renameio.WithTempDir(filepath.Dir(file)),
-		renameio.WithExistingPermissions())
-	if err == nil {
-		defer func() { _ = temp.Cleanup() }()
-		_, err = temp.Write(text)
-	}
-	if err != nil {
-		return p.errorf(lifecycle.Internal, "known hosts: %w; the file is unchanged", err)
-	}
-	if err := temp.CloseAtomicallyReplace(); err != nil {
+	if err := replaceFile(file, text); err != nil {
 		return p.errorf(lifecycle.Internal, "known hosts: %w; the file is unchanged", err)
 	}
 	return syncDir(p, filepath.Dir(file))
+}
+
+// replaceFile replaces a file atomically, and keeps its permissions.
+func replaceFile(file string, text []byte) error {
+	temp, err := renameio.NewPendingFile(file, renameio.WithTempDir(filepath.Dir(file)),
+		renameio.WithExistingPermissions())
+	if err != nil {
+		return err
+	}
+	defer func() { _ = temp.Cleanup() }()
+
+	if _, err := temp.Write(text); err != nil {
+		return err
+	}
+	return temp.CloseAtomicallyReplace()
 }
 
 // checkKnownHostsAcceptKeys verifies that the rewritten file accepts keys for the peer. It runs
@@ -217,81 +220,8 @@ func removeHostsFromLine(line string, names []string) (string, bool) {
 			left = append(left, "!"+name)
 		}
 	}
-	if len(left) == len(patterns) && slices.Equal(left, patterns) {
+	if slices.Equal(left, patterns) {
 		return line, true
 	}
 	return strings.Join(left, ",") + rest, true
-}
-
-// hostPort is the host and port of a known_hosts pattern.
-type hostPort struct{ host, port string }
-
-// parseHostPortPattern ignores case, as OpenSSH does (match.c).
-func parseHostPortPattern(pattern string) hostPort {
-	pattern = strings.ToLower(pattern)
-	host, port, err := net.SplitHostPort(pattern)
-	if err != nil {
-		return hostPort{pattern, "22"}
-	}
-	return hostPort{host, port}
-}
-
-// matchesHostPatterns applies the rule of sshd(8): a pattern must match, and no negated pattern may
-// match.
-func matchesHostPatterns(patterns []string, name string) bool {
-	matched := false
-	for _, pattern := range patterns {
-		positive, negated := strings.CutPrefix(pattern, "!")
-		want, have := parseHostPortPattern(positive), parseHostPortPattern(name)
-		if positive == "" || !wildcardMatch(want.port, have.port) || !wildcardMatch(want.host, have.host) {
-			continue
-		}
-		if negated {
-			return false
-		}
-		matched = true
-	}
-	return matched
-}
-
-// wildcardMatch matches s against a pattern with * and ?, giving separators no special meaning. On
-// a mismatch, it backtracks only to the most recent *.
-func wildcardMatch(pattern, s string) bool {
-	rest, retry := "", ""
-	starred := false
-	for s != "" || pattern != "" {
-		canAdvance := pattern != "" && s != ""
-		switch {
-		case pattern != "" && pattern[0] == '*':
-			pattern = pattern[1:]
-			starred, rest, retry = true, pattern, s
-		case canAdvance && (pattern[0] == '?' || pattern[0] == s[0]):
-			pattern, s = pattern[1:], s[1:]
-		case starred && retry != "":
-			retry = retry[1:]
-			pattern, s = rest, retry
-		default:
-			return false
-		}
-	}
-	return true
-}
-
-// matchesHashedName reports whether hashed (|1|salt|HMAC-SHA1) is the hash of name.
-func matchesHashedName(hashed, name string) bool {
-	parts := strings.Split(hashed, "|")
-	if len(parts) != 4 || parts[1] != "1" {
-		return false
-	}
-	salt, err := base64.StdEncoding.DecodeString(parts[2])
-	if err != nil {
-		return false
-	}
-	want, err := base64.StdEncoding.DecodeString(parts[3])
-	if err != nil {
-		return false
-	}
-	mac := hmac.New(sha1.New, salt)
-	mac.Write([]byte(name))
-	return hmac.Equal(mac.Sum(nil), want)
 }

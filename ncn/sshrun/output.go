@@ -20,11 +20,11 @@ type outputWriter struct {
 
 // newOutputWriter buffers the output if w is nil.
 func newOutputWriter(w io.Writer) *outputWriter {
-	s := &outputWriter{w: w, buffered: output.NewBuffer(output.MaxResult)}
+	out := &outputWriter{w: w, buffered: output.NewBuffer(output.MaxResult)}
 	if w == nil {
-		s.w = s.buffered
+		out.w = out.buffered
 	}
-	return s
+	return out
 }
 
 func (w *outputWriter) Write(p []byte) (int, error) {

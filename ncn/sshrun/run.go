@@ -73,7 +73,8 @@ func (r *Runner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Com
 	}
 
 	result, err := s.runCommand(ctx, cmd)
-	result.HostKey, result.HostCertified = formatAuthorizedKey(s.c.key), s.c.certified
+	result.HostKey = formatAuthorizedKey(s.conn.key)
+	result.HostCertified = s.conn.certified
 	return result, err
 }
 
@@ -116,13 +117,16 @@ func (r *Runner) openSessionOnConn(ctx context.Context, p peer, c *conn) (*sessi
 	const maxTries, pause = 50, 20 * time.Millisecond
 	for try := 1; ; try++ {
 		ch, reqs, err := c.openChannel(opening)
-		isRefused := errors.As(err, new(*ssh.OpenChannelError))
-		switch {
-		case err == nil:
+		if err == nil {
 			c.hasServed.Store(true)
-			return &session{r: r, p: p, c: c, ch: ch, reqs: reqs}, nil
-		case isRefused && len(c.slots) > 1 && try < maxTries && clock.Sleep(opening, pause) == nil:
-			continue // OpenSSH briefly keeps counting a session that has ended
+			return &session{runner: r, peer: p, conn: c, ch: ch, reqs: reqs}, nil
+		}
+
+		// OpenSSH briefly keeps counting a session that has ended.
+		isRefused := errors.As(err, new(*ssh.OpenChannelError))
+		mayRetry := isRefused && len(c.slots) > 1 && try < maxTries
+		if mayRetry && clock.Sleep(opening, pause) == nil {
+			continue
 		}
 
 		<-c.slots
@@ -135,11 +139,8 @@ func (r *Runner) openSessionOnConn(ctx context.Context, p peer, c *conn) (*sessi
 		case ctx.Err() != nil:
 			return nil, p.contextError(ctx, "opening a session")
 		case opening.Err() != nil:
-			return nil, fmt.Errorf(
-				"%w: the SSH server did not open a session within %v",
-				errConnUnusable,
-				r.cfg.Timeout,
-			)
+			return nil, fmt.Errorf("%w: the SSH server did not open a session within %v",
+				errConnUnusable, r.cfg.Timeout)
 		default:
 			return nil, fmt.Errorf("%w: %w", errConnUnusable, c.closeCause())
 		}

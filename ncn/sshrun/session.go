@@ -30,18 +30,18 @@ const (
 
 // session is one open channel, on which one command is run.
 type session struct {
-	r    *Runner
-	p    peer
-	c    *conn
-	ch   ssh.Channel
-	reqs <-chan *ssh.Request
+	runner *Runner
+	peer   peer
+	conn   *conn
+	ch     ssh.Channel
+	reqs   <-chan *ssh.Request
 }
 
 // commandOutcome describes how a command ended.
 type commandOutcome struct {
 	refused        bool // the server did not start the command
 	exited         bool // the server sent the login's exit status or signal
-	killed         bool // it was a signal
+	killed         bool // the login ended by a signal
 	outputComplete bool // the peer closed the channel; the output is complete
 	stdinErr       error
 	stdoutErr      error
@@ -79,25 +79,26 @@ func (l loginOutput) describeGreeting() string {
 
 // runCommand sends the command and waits until it finishes or ctx ends.
 func (s *session) runCommand(ctx context.Context, cmd lifecycle.Command) (lifecycle.Result, error) {
-	stdout, stderr := newOutputWriter(cmd.Stdout), new(output.Tail)
+	stdout := newOutputWriter(cmd.Stdout)
+	stderr := new(output.Tail)
 	if ctx.Err() != nil {
 		s.closeUnused()
-		return lifecycle.Result{}, s.p.contextError(ctx, "before sending the command")
+		return lifecycle.Result{}, s.peer.contextError(ctx, "before sending the command")
 	}
 
 	login := newLoginOutput(stdout, stderr)
 	done := make(chan commandOutcome, 1)
 	finished := make(chan struct{})
-	s.r.wg.Go(func() {
+	s.runner.wg.Go(func() {
 		done <- s.execAndWait(cmd, login)
 		close(finished)
 	})
+
 	select {
-	case o := <-done:
+	case outcome := <-done:
 		s.releaseSlot()
-		return lifecycle.Result{
-			Stdout: stdout.bufferedBytes(), Stderr: stderr.Bytes(),
-		}, s.outcomeError(cmd, o, login, stderr)
+		result := lifecycle.Result{Stdout: stdout.bufferedBytes(), Stderr: stderr.Bytes()}
+		return result, s.outcomeError(cmd, outcome, login, stderr)
 	case <-ctx.Done():
 		stdout.rejectFurtherWrites()
 		s.closeInBackground(finished)
@@ -106,7 +107,7 @@ func (s *session) runCommand(ctx context.Context, cmd lifecycle.Command) (lifecy
 			cause = fmt.Errorf("%w while waiting for the login shell (%s)", cause, login.describeGreeting())
 		}
 		result := lifecycle.Result{Stdout: stdout.bufferedBytes(), Stderr: stderr.Bytes()}
-		return result, s.p.errorf(lifecycle.Unknown, "%s: %w; %s", cmd.Name, cause, adviceIfSent)
+		return result, s.peer.errorf(lifecycle.Unknown, "%s: %w; %s", cmd.Name, cause, adviceIfSent)
 	}
 }
 
@@ -118,22 +119,22 @@ func (s *session) closeUnused() {
 
 // releaseSlot frees the session's slot.
 func (s *session) releaseSlot() {
-	<-s.c.slots
-	s.c.releaseRef()
+	<-s.conn.slots
+	s.conn.releaseRef()
 }
 
 // closeInBackground closes the channel without waiting. OpenSSH confirms the close only when the
 // command has ended, and a hung peer never does. Without a confirmation within gracePeriod, the
 // connection is retired: it accepts no new commands and closes when its other commands have ended.
 func (s *session) closeInBackground(finished <-chan struct{}) {
-	s.r.wg.Go(func() {
+	s.runner.wg.Go(func() {
 		go func() { _ = s.ch.Close() }() // blocks while the transport blocks
 		timer := time.NewTimer(gracePeriod)
 		defer timer.Stop()
 		select {
 		case <-finished:
 		case <-timer.C:
-			s.r.retireConn(s.r.connsForPeer(s.p), s.c)
+			s.runner.retireConn(s.runner.connsForPeer(s.peer), s.conn)
 		}
 		s.releaseSlot()
 		<-finished
@@ -142,7 +143,7 @@ func (s *session) closeInBackground(finished <-chan struct{}) {
 
 // execAndWait runs the session protocol (RFC 4254, section 6) until the channel is closed.
 func (s *session) execAndWait(cmd lifecycle.Command, login loginOutput) commandOutcome {
-	var o commandOutcome
+	var outcome commandOutcome
 	var outputs sync.WaitGroup
 	outputs.Go(func() {
 		var buf []byte
@@ -150,42 +151,44 @@ func (s *session) execAndWait(cmd lifecycle.Command, login loginOutput) commandO
 			buf = make([]byte, streamBuffer)
 		}
 		if _, err := io.CopyBuffer(login.stdout, s.ch, buf); err != nil {
-			o.stdoutErr = err
+			outcome.stdoutErr = err
 			_ = s.ch.Close()
 		}
 	})
 	outputs.Go(func() { _, _ = io.Copy(login.stderr, s.ch.Stderr()) })
 
 	commandLine := envelope.CommandLine(cmd.Script)
-	if s.r.cfg.Sudo {
+	if s.runner.cfg.Sudo {
 		commandLine = "sudo -n -H " + commandLine
 	}
 	started, err := s.ch.SendRequest("exec", true, ssh.Marshal(struct{ Command string }{commandLine}))
-	if err == nil && !started {
-		o.refused = true
-		_ = s.ch.Close()
-	}
 	var in *stdinReader
-	if err == nil && started {
+	switch {
+	case err != nil: // The request may have been sent, so the exit status decides the outcome.
+	case started:
 		in = s.sendStdin(login.id, cmd)
+	default:
+		outcome.refused = true
+		_ = s.ch.Close()
 	}
 
 	for req := range s.reqs {
-		o.recordExitRequest(req)
+		outcome.recordExitRequest(req)
 	}
 	outputs.Wait()
 	if in != nil {
-		o.stdinErr = in.stopAndWait()
+		outcome.stdinErr = in.stopAndWait()
 	}
+
 	status, hasEnded := login.scriptStatus()
 	hasFailed := hasEnded && status != 0
-	if o.exited && !hasFailed {
+	if outcome.exited && !hasFailed {
 		// A lost connection looks like the end of output. If the connection still works, the peer
 		// closed the channel, and the output is complete.
-		_, _, err := s.c.client.SendRequest("keepalive@openssh.com", true, nil)
-		o.outputComplete = err == nil
+		_, _, err := s.conn.client.SendRequest("keepalive@openssh.com", true, nil)
+		outcome.outputComplete = err == nil
 	}
-	return o
+	return outcome
 }
 
 // recordExitRequest records how the login has ended (RFC 4254, section 6.10). Its status is not
@@ -205,24 +208,24 @@ func (o *commandOutcome) recordExitRequest(req *ssh.Request) {
 // outcomeError returns the error for an outcome, or nil.
 func (s *session) outcomeError(cmd lifecycle.Command, o commandOutcome, login loginOutput, stderr *output.Tail) error {
 	unknown := func(format string, args ...any) error {
-		return s.p.errorf(lifecycle.Unknown, "%s: %w; %s", cmd.Name, fmt.Errorf(format, args...), adviceIfSent)
+		return s.peer.errorf(lifecycle.Unknown, "%s: %w; %s", cmd.Name, fmt.Errorf(format, args...), adviceIfSent)
 	}
 
 	switch status, hasEnded := login.scriptStatus(); {
 	case o.refused:
-		return s.p.errorf(lifecycle.Unavailable, "%s: the SSH server refused to start it; nothing was run", cmd.Name)
+		return s.peer.errorf(lifecycle.Unavailable, "%s: the SSH server refused to start it; nothing was run", cmd.Name)
 	case o.stdinErr != nil:
 		return unknown("its standard input failed: %w", o.stdinErr)
 	case o.stdoutErr != nil:
 		return unknown("its standard output failed: %w", o.stdoutErr)
 	case !o.exited:
-		return unknown("no exit status was received (%w): %w", s.c.closeCause(), &ssh.ExitMissingError{})
+		return unknown("no exit status was received (%w): %w", s.conn.closeCause(), &ssh.ExitMissingError{})
 	case hasEnded && status != 0:
-		return &lifecycle.Error{Host: s.p.name, Kind: lifecycle.Internal,
+		return &lifecycle.Error{Host: s.peer.name, Kind: lifecycle.Internal,
 			Err: &lifecycle.ExitError{Command: cmd.Name, Status: status, Stderr: string(stderr.Bytes())}}
 	case !o.outputComplete:
-		return s.p.errorf(lifecycle.Unknown, "%s: %w when it ended; its output may be incomplete: check the node",
-			cmd.Name, s.c.closeCause())
+		return s.peer.errorf(lifecycle.Unknown, "%s: %w when it ended; its output may be incomplete: check the node",
+			cmd.Name, s.conn.closeCause())
 	case hasEnded:
 		return nil
 	case o.killed:
@@ -230,7 +233,7 @@ func (s *session) outcomeError(cmd lifecycle.Command, o commandOutcome, login lo
 	case login.hasScriptStarted():
 		return unknown("its output is incomplete, because it was killed or the login redirects its output")
 	}
-	return s.p.errorf(lifecycle.Unauthenticated, "%s: the login ended without running the command (%s); "+
+	return s.peer.errorf(lifecycle.Unauthenticated, "%s: the login ended without running the command (%s); "+
 		"check the user's login shell, startup files, forced command and sudo rule", cmd.Name, login.describeGreeting())
 }
 
@@ -242,6 +245,7 @@ func (s *session) sendStdin(id envelope.ID, cmd lifecycle.Command) *stdinReader 
 	for _, arg := range cmd.Args {
 		args.WriteString(arg + "\n")
 	}
+
 	go func() {
 		defer close(in.done)
 		if _, err := io.WriteString(s.ch, args.String()); err != nil {

@@ -129,9 +129,14 @@ func New(cfg Config) *Runner {
 	if cfg.Dial == nil {
 		cfg.Dial = (&net.Dialer{}).DialContext
 	}
-	r := &Runner{cfg: cfg, rewriteLock: make(chan struct{}, 1), targets: map[string]*peerConns{}}
-	r.file = newConfigFile(cfg.ConfigFile)
-	r.jumps = map[string]*jumpHost{}
+
+	r := &Runner{
+		cfg:         cfg,
+		file:        newConfigFile(cfg.ConfigFile),
+		rewriteLock: make(chan struct{}, 1),
+		targets:     map[string]*peerConns{},
+		jumps:       map[string]*jumpHost{},
+	}
 	r.base, r.stop = context.WithCancel(context.Background())
 	return r
 }
@@ -155,6 +160,7 @@ func (r *Runner) Close() error {
 		c.close(errRunnerClosed)
 	}
 	r.wg.Wait()
+
 	var err error
 	for _, j := range r.listJumpHosts() {
 		err = errors.Join(err, j.Close())
