@@ -66,13 +66,13 @@ func redact(err error, secrets ...lifecycle.Secret) error {
 type response map[string][]string
 
 func parseResponse(text string) response {
-	a := response{}
+	parsed := response{}
 	for line := range strings.Lines(text) {
 		if words := strings.Fields(line); len(words) > 1 {
-			a[words[0]] = append(a[words[0]], words[1:]...)
+			parsed[words[0]] = append(parsed[words[0]], words[1:]...)
 		}
 	}
-	return a
+	return parsed
 }
 
 // last returns the last word of a key, or "".

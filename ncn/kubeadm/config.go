@@ -16,13 +16,15 @@ func (j join) configuration(inv invitation, hasSocket bool) []byte {
 	// Use the kubelet flag, because nodeRegistration.taints is applied to a master only at the end
 	// of its join.
 	flags := []object{{"name": "register-with-taints", "value": ncn.UnverifiedTaint + ":NoSchedule"}}
-	for _, flag := range [][2]string{
-		{"node-ip", j.NodeIP}, {"provider-id", j.ProviderID}, {"cloud-provider", j.CloudProvider},
-	} {
-		if flag[1] != "" {
-			flags = append(flags, object{"name": flag[0], "value": flag[1]})
+	addFlag := func(name, value string) {
+		if value != "" {
+			flags = append(flags, object{"name": name, "value": value})
 		}
 	}
+	addFlag("node-ip", j.NodeIP)
+	addFlag("provider-id", j.ProviderID)
+	addFlag("cloud-provider", j.CloudProvider)
+
 	registration := object{"name": j.task.Node.Name, "kubeletExtraArgs": flags}
 	if len(j.task.Outline.Labels) > 0 { // the run restores the old taints, so kubeadm must not add any
 		registration["taints"] = []object{}

@@ -101,14 +101,15 @@ func renderControlPlane(ctx context.Context, t ncn.Task) (controlPlane, error) {
 // readManifests runs manifests.sh or render.sh. Their output is secret, so errors must not quote
 // it.
 func readManifests(ctx context.Context, host ncn.Host, cmd lifecycle.Command) (map[string][]byte, error) {
-	a, err := query(ctx, host, cmd)
+	out, err := query(ctx, host, cmd)
 	if err != nil {
 		return nil, err
 	}
+
 	files := map[string][]byte{}
-	isComplete := a.last("complete") == "yes"
+	isComplete := out.last("complete") == "yes"
 	for _, name := range componentNames() {
-		files[name], err = base64.StdEncoding.DecodeString(a.last(name))
+		files[name], err = base64.StdEncoding.DecodeString(out.last(name))
 		isComplete = isComplete && err == nil
 	}
 	if !isComplete {

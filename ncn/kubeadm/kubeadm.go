@@ -120,6 +120,7 @@ func pollInterval(t ncn.Task) time.Duration {
 func (w work) Steps(t ncn.Task, facts json.RawMessage) (steps, final []lifecycle.Step) {
 	j := join{task: t, cfg: w.cfg}
 	_ = json.Unmarshal(facts, &j.settings) // Plan marshaled the facts, so they are valid
+
 	summary := "join " + t.Node.Name + " to Kubernetes with kubeadm and a new token"
 	if len(j.OtherFlags) > 0 {
 		summary += ", without the old kubelet's " + strings.Join(j.OtherFlags, ", ")
@@ -127,6 +128,7 @@ func (w work) Steps(t ncn.Task, facts json.RawMessage) (steps, final []lifecycle
 	if losesUnseenSettings(t) {
 		summary += "; the old manifests are not compared, so flags missing from the ConfigMap kubeadm-config are lost"
 	}
+
 	return []lifecycle.Step{{
 		Effect: lifecycle.Idempotent, Timeout: joinTimeout, Summary: summary, Done: j.isDone, Do: j.do,
 		Help: "Read `journalctl -u kubelet` on the node, and fix the reported problem. Then continue the job.",
@@ -160,13 +162,13 @@ type state struct {
 }
 
 func (j join) readState(ctx context.Context) (state, error) {
-	a, err := query(ctx, j.task.Host, scripts.Command("kubeadm.state", strings.TrimPrefix(j.CRISocket, "unix://")))
+	out, err := query(ctx, j.task.Host, scripts.Command("kubeadm.state", strings.TrimPrefix(j.CRISocket, "unix://")))
 	if err != nil {
 		return state{}, err
 	}
-	s := state{stage: a.last("stage"), hasSocket: a.last("socket") == "yes"}
+	s := state{stage: out.last("stage"), hasSocket: out.last("socket") == "yes"}
 	stages := []string{stageNew, stageForeign, stageRunning, stageBegun, stageJoined, stageFinished}
-	if !slices.Contains(stages, s.stage) || a.last("boot") == "" {
+	if !slices.Contains(stages, s.stage) || out.last("boot") == "" {
 		return state{}, lifecycle.Internal.Errorf("%s reports no boot ID, or the unknown stage %.50q",
 			j.task.Node.Name, s.stage)
 	}
@@ -176,7 +178,7 @@ func (j join) readState(ctx context.Context) (state, error) {
 		return s, ignoreNotFound(err)
 	}
 	s.hasNode = node.BootID != ""
-	s.isRegistered = s.hasNode && node.BootID == a.last("boot")
+	s.isRegistered = s.hasNode && node.BootID == out.last("boot")
 	return s, nil
 }
 
@@ -230,6 +232,7 @@ func (j join) joinUnlessJoined(ctx context.Context) error {
 		if s.hasNode && s.stage != stageNew && s.stage != stageBegun {
 			return nil
 		}
+
 		err = j.runKubeadm(ctx, s)
 		isRetryable := errors.Is(err, lifecycle.Unknown) || errors.Is(err, lifecycle.Unavailable)
 		if !isRetryable || attempt == attempts || ctx.Err() != nil {

@@ -81,25 +81,25 @@ func parseControlPlane(files map[string][]byte) controlPlane {
 	return all
 }
 
-func (all controlPlane) addContainer(pod string, m manifest, c container) {
-	all.addFlags(pod, slices.Concat(c.Command, c.Args))
+func (plane controlPlane) addContainer(pod string, m manifest, c container) {
+	plane.addFlags(pod, slices.Concat(c.Command, c.Args))
 	for _, v := range c.Env {
-		all.add(pod+" env "+v.Name, fmt.Sprint(v.Value, v.From))
+		plane.add(pod+" env "+v.Name, fmt.Sprint(v.Value, v.From))
 	}
 	sources := map[string]string{}
 	for _, v := range m.Spec.Volumes {
 		sources[v.Name] = v.HostPath.Path
 	}
 	for _, mount := range c.Mounts {
-		all.add(pod+" mount "+path.Clean(mount.Path), path.Join(sources[mount.Name], mount.SubPath))
+		plane.add(pod+" mount "+path.Clean(mount.Path), path.Join(sources[mount.Name], mount.SubPath))
 	}
 }
 
-func (all controlPlane) addFlags(pod string, words []string) {
+func (plane controlPlane) addFlags(pod string, words []string) {
 	for i := 0; i < len(words); i++ {
 		flag := flagWord.FindStringSubmatch(words[i])
 		if flag == nil {
-			all.add(pod+" command", words[i])
+			plane.add(pod+" command", words[i])
 			continue
 		}
 		value, hasValue := strings.CutPrefix(flag[2], "=")
@@ -111,17 +111,17 @@ func (all controlPlane) addFlags(pod string, words []string) {
 		default:
 			value = "true"
 		}
-		all.add(pod+" --"+strings.ReplaceAll(flag[1], "_", "-"), value)
+		plane.add(pod+" --"+strings.ReplaceAll(flag[1], "_", "-"), value)
 	}
 }
 
-func (all controlPlane) add(name, value string) {
+func (plane controlPlane) add(name, value string) {
 	name = unsafeInName.ReplaceAllString(name, "?")
 	if varyingSetting.MatchString(name + "=" + value) {
 		return
 	}
-	if all[name] == nil {
-		all[name] = map[string]bool{}
+	if plane[name] == nil {
+		plane[name] = map[string]bool{}
 	}
-	all[name][value] = true
+	plane[name][value] = true
 }

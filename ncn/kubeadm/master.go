@@ -23,18 +23,25 @@ func onOtherMaster(ctx context.Context, t ncn.Task, do func(master ncn.Host, pro
 		return err
 	}
 
+	probeAndDo := func(master ncn.Host) error {
+		probe, err := probeMaster(ctx, master, t.Node.Role)
+		if err != nil {
+			return err
+		}
+		return do(master, probe)
+	}
+
 	kind := lifecycle.Unavailable
 	var reasons []string
 	for _, node := range nodes {
 		if node.Name == t.Node.Name {
 			continue
 		}
-		master := site.Host(node.Name)
-		probe, err := probeMaster(ctx, master, t.Node.Role)
+		err := probeAndDo(site.Host(node.Name))
 		if err == nil {
-			err = do(master, probe)
+			return nil
 		}
-		if err == nil || ctx.Err() != nil || lifecycle.CheckLease(ctx) != nil {
+		if ctx.Err() != nil || lifecycle.CheckLease(ctx) != nil {
 			return err
 		}
 		if !errors.Is(err, lifecycle.Unavailable) {
@@ -42,6 +49,7 @@ func onOtherMaster(ctx context.Context, t ncn.Task, do func(master ncn.Host, pro
 		}
 		reasons = append(reasons, node.Name+": "+err.Error())
 	}
+
 	if len(reasons) == 0 {
 		return lifecycle.Precondition.Errorf(
 			"%s needs another master to rejoin the cluster; add the other masters to the inventory", t.Node.Name)
@@ -128,23 +136,25 @@ type invitation struct {
 
 func invite(ctx context.Context, t ncn.Task) (inv invitation, err error) {
 	err = onOtherMaster(ctx, t, func(master ncn.Host, _ response) error {
-		a, err := run(ctx, master, scripts.Command("kubeadm.token", t.Node.Name, string(t.Node.Role)))
-		if err == nil {
-			inv, err = parseInvitation(a, t.Node.Role)
+		out, err := run(ctx, master, scripts.Command("kubeadm.token", t.Node.Name, string(t.Node.Role)))
+		if err != nil {
+			return err
 		}
+		inv, err = parseInvitation(out, t.Node.Role)
 		return err
 	})
 	return inv, err
 }
 
 // parseInvitation parses the output of token.sh. The output is secret, so errors must not quote it.
-func parseInvitation(a response, role lifecycle.Role) (invitation, error) {
+func parseInvitation(out response, role lifecycle.Role) (invitation, error) {
 	joinCommand := regexp.MustCompile(`^join (\S+) --token (` + tokenPattern + `)` +
 		`((?: --discovery-token-ca-cert-hash sha256:[0-9a-f]{64})+)$`)
-	match := joinCommand.FindStringSubmatch(strings.Join(a["kubeadm"], " "))
+	match := joinCommand.FindStringSubmatch(strings.Join(out["kubeadm"], " "))
 	if match == nil {
 		return invitation{}, lifecycle.Internal.Errorf("kubeadm printed no join command with a token and a CA hash")
 	}
+
 	inv := invitation{
 		endpoint: match[1], token: lifecycle.NewSecret(match[2]),
 		caHashes: strings.Split(match[3], " --discovery-token-ca-cert-hash ")[1:],
@@ -152,7 +162,8 @@ func parseInvitation(a response, role lifecycle.Role) (invitation, error) {
 	if role != lifecycle.Master {
 		return inv, nil
 	}
-	key := a.last("certificate-key")
+
+	key := out.last("certificate-key")
 	if !regexp.MustCompile("^" + keyPattern + "$").MatchString(key) {
 		return invitation{}, lifecycle.Internal.Errorf("kubeadm printed no certificate key")
 	}

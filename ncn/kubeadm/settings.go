@@ -23,7 +23,7 @@ type settings struct {
 }
 
 func (s settings) hasIdentity() bool {
-	return s.NodeIP+s.ProviderID+s.CloudProvider != "" || s.APIServer.IsValid()
+	return s.NodeIP != "" || s.ProviderID != "" || s.CloudProvider != "" || s.APIServer.IsValid()
 }
 
 type note struct {
@@ -52,18 +52,20 @@ func readSettings(ctx context.Context, t ncn.Task) (settings, error) {
 	if !t.Outline.Reachable {
 		return readSettingsFromCluster(ctx, t)
 	}
-	a, err := query(ctx, t.Host, scripts.Command("kubeadm.settings"))
+
+	out, err := query(ctx, t.Host, scripts.Command("kubeadm.settings"))
 	if err != nil {
 		return settings{}, err
 	}
-	if a.last("joined") != "yes" {
+	if out.last("joined") != "yes" {
 		return readSettingsFromCluster(ctx, t)
 	}
+
 	s := settings{
-		NodeIP: a.last("node-ip"), ProviderID: a.last("provider-id"), CloudProvider: a.last("cloud-provider"),
-		CRISocket: a.last("container-runtime-endpoint"), OtherFlags: a["other-flag"],
+		NodeIP: out.last("node-ip"), ProviderID: out.last("provider-id"), CloudProvider: out.last("cloud-provider"),
+		CRISocket: out.last("container-runtime-endpoint"), OtherFlags: out["other-flag"],
 	}
-	s.APIServer, err = parseAPIServer(t, a.last("advertise"))
+	s.APIServer, err = parseAPIServer(t, out.last("advertise"))
 	return s, err
 }
 
@@ -83,6 +85,7 @@ func readSettingsFromCluster(ctx context.Context, t ncn.Task) (s settings, err e
 	if t.Node.Role != lifecycle.Master {
 		return s, nil
 	}
+
 	list, err := api.Pods(ctx, kube.PodQuery{Namespace: "kube-system", Node: t.Node.Name})
 	if err != nil {
 		return s, err
@@ -104,10 +107,7 @@ func parseAPIServer(t ncn.Task, text string) (netip.AddrPort, error) {
 		return address, lifecycle.Precondition.Errorf(
 			"the API server of %s advertises %.100q, which is not an address "+
 				"with a port; correct the annotation %s in its manifest",
-			t.Node.Name,
-			text,
-			advertiseKey,
-		)
+			t.Node.Name, text, advertiseKey)
 	}
 	return address, nil
 }
