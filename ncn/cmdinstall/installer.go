@@ -167,13 +167,13 @@ func (i *installer) change(
 
 // Status runs the status command. See [New] for its errors.
 func (i *installer) Status(ctx context.Context, node lifecycle.Node) (ncn.InstallStatus, error) {
-	var status ncn.InstallStatus
 	out, err := i.status.run(ctx, node, nodeVariables(node))
 	if err != nil {
-		return status, asUnavailable(ctx, err)
+		return ncn.InstallStatus{}, asUnavailable(ctx, err)
 	}
-	var ok bool
-	if status, ok = parseStatus(out); !ok {
+
+	status, ok := parseStatus(out)
+	if !ok {
 		return status, lifecycle.Internal.Errorf("the status command prints %.100q for %s; it must print \"armed\", "+
 			"\"disarmed\", or the JSON of docs/reference/installers.md", bytes.TrimSpace(out), node.Name)
 	}
@@ -184,6 +184,7 @@ func parseStatus(out []byte) (status ncn.InstallStatus, ok bool) {
 	if word := string(bytes.TrimSpace(out)); word == "armed" || word == "disarmed" {
 		return ncn.InstallStatus{Next: ncn.BootSettings{Armed: word == "armed"}}, true
 	}
+
 	var report struct {
 		Armed   *bool        `json:"armed"`
 		Image   ncn.ImageRef `json:"image"`
@@ -195,9 +196,11 @@ func parseStatus(out []byte) (status ncn.InstallStatus, ok bool) {
 	if !json.Valid(out) || decoder.Decode(&report) != nil || report.Armed == nil {
 		return status, false
 	}
+
 	status = ncn.InstallStatus{Next: ncn.BootSettings{Armed: *report.Armed, Image: report.Image}, Order: report.Order}
 	if report.Failure != "" {
-		status.Stage, status.Reason = ncn.InstallFailed, report.Failure
+		status.Stage = ncn.InstallFailed
+		status.Reason = report.Failure
 	}
 	return status, true
 }

@@ -52,19 +52,23 @@ func Run(tb TB, h Harness) {
 		tb.Errorf("the harness is incomplete: set Installer and Order.Node")
 		return
 	}
-	h.Timeout, h.PollInterval = cmp.Or(h.Timeout, 10*time.Second), cmp.Or(h.PollInterval, 10*time.Millisecond)
+
+	h.Timeout = cmp.Or(h.Timeout, 10*time.Second)
+	h.PollInterval = cmp.Or(h.PollInterval, 10*time.Millisecond)
 	if h.Journal == nil {
 		h.Journal = journal.NewMemory()
 	}
+
 	s := &suite{h}
-	for _, test := range []struct {
+	tests := []struct {
 		name string
 		run  func(context.Context) error
 	}{
 		{"reads", s.testReads}, {"arm", s.testArm}, {"disarm", s.testDisarm}, {"other-node", s.testOtherNode},
 		{"early-admit", s.testEarlyAdmit}, {"outage", s.testOutage}, {"boot", s.testBoot},
 		{"next-order", s.testNextOrder}, {"mirror", s.testMirror},
-	} {
+	}
+	for _, test := range tests {
 		if err := s.runWithNewOrder(tb.Context(), test.run); err != nil {
 			tb.Errorf("%s: %v", test.name, err)
 		}
@@ -84,6 +88,7 @@ func (s *suite) runWithNewOrder(ctx context.Context, test func(context.Context) 
 			{ID: "test", Effect: lifecycle.Idempotent, Do: test, Timeout: lifecycle.DefaultStepTimeout + 2*s.Timeout},
 		},
 	}, engine.WithJournal(s.Journal))
+
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), lifecycle.DefaultStepTimeout)
 	defer cancel()
 	return errors.Join(err, s.disarm(ctx))
@@ -137,27 +142,34 @@ func (s *suite) arm(ctx context.Context) (ncn.InstallStatus, error) {
 
 func (s *suite) disarm(ctx context.Context) error {
 	status, err := s.statusAfter(ctx, "Disarm", func() error { return s.Installer.Disarm(ctx, s.Order.Node) })
-	if err == nil && isArmed(status) {
+	if err != nil {
+		return err
+	}
+	if isArmed(status) {
 		return errors.New("the node is still armed after Disarm")
 	}
-	return err
+	return nil
 }
 
 // testReads calls Check and Status concurrently, including with the diskless order that
 // ncn.CheckBootable uses.
 func (s *suite) testReads(ctx context.Context) error {
-	planned, bare := s.Order, s.Order
+	planned := s.Order
 	planned.Planning = true
-	bare.ID, bare.UUID, bare.Erase, bare.Keep = "", "", nil, nil
+	bare := s.Order
+	bare.ID, bare.UUID = "", ""
+	bare.Erase, bare.Keep = nil, nil
 	bare.Mirror = 0
+
 	orders := []ncn.InstallOrder{s.Order, planned, bare}
 	errs := make([]error, len(orders))
 	var calls sync.WaitGroup
 	for i, order := range orders {
 		calls.Go(func() {
 			status, err := s.statusAfter(ctx, "Check", func() error { return s.Installer.Check(ctx, order) })
-			errs[i] = err
-			if err == nil && isArmed(status) {
+			if err != nil {
+				errs[i] = err
+			} else if isArmed(status) {
 				errs[i] = errors.New("the node is armed after Check")
 			}
 		})
@@ -305,6 +317,7 @@ func (s *suite) testFailure(ctx context.Context) error {
 			}
 		}
 	}
+
 	hasFailed := func(status ncn.InstallStatus) bool {
 		mayOmitID := status.Order == "" && !s.Installer.RequiresAdmission()
 		isOwn := status.Order == s.Order.ID || mayOmitID
@@ -313,11 +326,15 @@ func (s *suite) testFailure(ctx context.Context) error {
 	if err := s.causeAndAwait(ctx, s.Fail, "the order's failure and its reason", hasFailed); err != nil {
 		return err
 	}
+
 	status, err := s.statusAfter(ctx, "Disarm", func() error { return s.Installer.Disarm(ctx, s.Order.Node) })
-	if err == nil && !hasFailed(status) {
+	if err != nil {
+		return err
+	}
+	if !hasFailed(status) {
 		return fmt.Errorf("the status after Disarm is %+v, want the order's failure", status)
 	}
-	return err
+	return nil
 }
 
 func (s *suite) causeAndAwait(
