@@ -144,21 +144,31 @@ const notNeededReason = "not needed"
 //nolint:errorlint // examines one link of the chain at a time
 func isNotNeeded(err error) bool {
 	switch e := err.(type) {
+	case nil:
+		return false
 	case lifecycle.Kind:
 		return e == NotNeeded
 	case *lifecycle.Error:
 		if e.Kind != NotNeeded {
 			return false
 		}
-		return !errors.Is(e.Err, NotNeeded) || isNotNeeded(e.Err)
+		if errors.Is(e.Err, NotNeeded) { // The kind may come from a cause that also holds a failure.
+			return isNotNeeded(e.Err)
+		}
+		return true
 	case interface{ Unwrap() []error }:
-		isFailure := func(cause error) bool { return !isNotNeeded(cause) }
-		return errors.Is(err, NotNeeded) && !slices.ContainsFunc(e.Unwrap(), isFailure)
+		for _, cause := range e.Unwrap() {
+			if !isNotNeeded(cause) {
+				return false
+			}
+		}
+		return errors.Is(err, NotNeeded) // false for an empty list
+	default:
+		return isNotNeeded(errors.Unwrap(err))
 	}
-	return err != nil && isNotNeeded(errors.Unwrap(err))
 }
 
-// describeNotNeeded returns plannedAction.LeftOut for an error that wraps NotNeeded.
+// describeNotNeeded explains why an action is skipped, given an error that wraps NotNeeded.
 func describeNotNeeded(err error) string {
 	switch err.(type) { //nolint:errorlint // the outermost error determines the text
 	case lifecycle.Kind:
@@ -202,11 +212,11 @@ type Task struct {
 
 	site       *Site
 	backup     files.Backup // includes the machine that was planned for
-	laterBoots int          // see ownFacts.LaterBoots
+	laterBoots int          // the node's boots since the job's first run, including this plan's
 
 	// For the built-in checks.
 	work         workload.Baseline
-	services     *disruption.Services // see ownFacts.ServiceBaseline
+	services     *disruption.Services // the baseline inherited from an earlier run, or nil
 	stability    *workload.Stability
 	waitingSince time.Time    // start of the wait for the check, if InRun
 	uptime       *gate.Uptime // nil in CheckSafeToDisrupt, CheckHealthy and the other standalone gates
@@ -215,21 +225,29 @@ type Task struct {
 
 // Outline summarizes what a plan does to its node.
 type Outline struct {
-	// Reachable is true if the node responded at planning. InService is true if it is
-	// not off, wiped, dead or partially rebuilt.
-	Reachable, InService bool
-	// Erases is true if the plan erases or installs the node, Boots if it boots the node, and
-	// TurnsOff if it has the [Off] phase.
-	Erases, Boots, TurnsOff bool
-	// UpToDate is true if the node only needs to be verified. Continues is true if the plan
-	// follows a failed run of the same job.
-	UpToDate, Continues bool
+	// Reachable is true if the node responded at planning.
+	Reachable bool
+	// InService is true if the node is not off, wiped, dead or partially rebuilt.
+	InService bool
+
+	// Erases is true if the plan erases or installs the node.
+	Erases bool
+	// Boots is true if the plan boots the node.
+	Boots bool
+	// TurnsOff is true if the plan has the [Off] phase.
+	TurnsOff bool
+	// UpToDate is true if the node only needs to be verified.
+	UpToDate bool
+	// Continues is true if the plan follows a failed run of the same job.
+	Continues bool
 	// Restores is true if the plan restores a backup.
 	Restores bool
+
 	// From is the node's current or last image, and To its next one. Each is zero if unknown.
 	From, To ImageRef
 	// Replaced and Installed are the old and new images, in the [Upgraded] phase.
 	Replaced, Installed []ImageRef
+
 	// MaxConcurrent is how many nodes the job may disrupt at once.
 	MaxConcurrent int
 	// Labels are the Node's labels, or those that will be restored.
@@ -241,7 +259,7 @@ type Outline struct {
 // Site returns the job's site. Unlike [Host.Site], it works even in phases without a node.
 func (t Task) Site() *Site { return t.site }
 
-// CheckIdentity returns Precondition if the responding machine is not the planned one (I2).
+// CheckIdentity returns Precondition if the responding machine is not the planned one.
 func (t Task) CheckIdentity(ctx context.Context) error { return t.machine().CheckIdentity(ctx) }
 
 // CheckSameBoot is CheckIdentity, but also returns an error if the node has rebooted since
@@ -360,14 +378,17 @@ func (a Action) validate() error {
 	case a.Phase.runsOncePerJob() && len(a.Roles) > 0:
 		return lifecycle.Invalid.Errorf("the %s phase does not run on a node; remove the roles", a.Phase)
 	}
-	if script, ok := a.Do.(Script); ok {
-		return script.validate(a.Phase)
+
+	if work, ok := a.Do.(Script); ok {
+		return work.validate(a.Phase)
 	}
 	return nil
 }
 
+// hostOn returns the named host, or the task's node if on is empty.
 func (t Task) hostOn(on string) Host { return t.site.Host(cmp.Or(on, t.Node.Name)) }
 
+// runnerOn is like hostOn for running scripts, and also accepts [Controller].
 func (t Task) runnerOn(on string) script.Runner {
 	switch {
 	case on != Controller:

@@ -181,12 +181,14 @@ func (c Check) runOnce(ctx context.Context, t Task) error {
 	if c.Run != nil {
 		return c.Run(ctx, t)
 	}
+
 	args, err := script.FormatArgs(t.Node.Name, t.Params)
 	if err != nil {
 		return err
 	}
 	cmd := script.NewCommand("check."+c.Name, c.Script, args)
 	cmd.ReadOnly = true
+
 	out, err := machine.QueryWithTimeout(ctx, func(ctx context.Context) (lifecycle.Result, error) {
 		return t.runnerOn(c.On)(ctx, cmd)
 	})
@@ -202,6 +204,7 @@ func (c Check) runOnce(ctx context.Context, t Task) error {
 func (c Check) runAsGate(ctx context.Context, t Task) error {
 	within, cancel := context.WithTimeout(ctx, c.timeoutAt(t.site))
 	defer cancel()
+
 	err := guard.CallContext(ctx, "the check", func() error { return c.runOnce(within, t) })
 	if err == nil {
 		return nil
@@ -223,6 +226,7 @@ func (c Check) checkScriptCanRun(ctx context.Context, t Task) error {
 	if c.Run != nil {
 		return nil
 	}
+
 	err := c.runOnce(ctx, t)
 	exit, hasExited := errors.AsType[*lifecycle.ExitError](err)
 	isMissing := hasExited && exit.Status == script.StatusNotFound
@@ -234,19 +238,24 @@ func (c Check) checkScriptCanRun(ctx context.Context, t Task) error {
 
 // wait polls the check until it passes.
 func (c Check) wait(ctx context.Context, t Task) error {
-	t.InRun, t.waitingSince = true, time.Now()
+	t.InRun = true
+	t.waitingSince = time.Now()
 	var last error
 	err := lifecycle.Wait(ctx, "the check "+c.Name, t.site.pollInterval(), c.timeoutAt(t.site),
 		func(ctx context.Context) (isOver bool, reason string, _ error) {
 			failure := c.runOnce(ctx, t)
-			wasInterrupted := ctx.Err() != nil || errors.Is(failure, lifecycle.Canceled)
 			if failure == nil {
 				last = nil
 				return true, "", nil
 			}
+
+			// The error of an interrupted attempt must not hide the previous failure.
+			wasInterrupted := ctx.Err() != nil || errors.Is(failure, lifecycle.Canceled)
+
 			if !wasInterrupted || isUnfit(failure) {
 				last = failure
 			}
+
 			isPermanent := errors.As(failure, new(permanentError)) || step.IsRunnerFailure(failure)
 			if !wasInterrupted && isPermanent {
 				return true, "", nil

@@ -58,7 +58,7 @@ func (s *Site) conditionCommand(name, node string) (lifecycle.Command, error) {
 }
 
 // checkHasCondition returns NotFound if the site is missing the spec's condition, because nothing
-// that a job has recorded may be silently dropped (I19).
+// that a job has recorded may be silently dropped.
 func (s *Site) checkHasCondition(spec Spec) error {
 	if spec.If == "" {
 		return nil
@@ -72,6 +72,7 @@ func (s *Site) runCondition(ctx context.Context, name string, node lifecycle.Nod
 	if err := cmp.Or(err, s.requireTransports(viaExec)); err != nil {
 		return false, err
 	}
+
 	cmd.ReadOnly = true
 	_, err = machine.QueryWithTimeout(ctx, func(ctx context.Context) (lifecycle.Result, error) {
 		return s.runner().Run(ctx, node, cmd)
@@ -90,9 +91,9 @@ func (s *Site) runCondition(ctx context.Context, name string, node lifecycle.Nod
 // hours after the boot, because a later update may have set the condition again.
 func conditionHasEnded(ctx context.Context, t Task) error {
 	const maxBootAge = 4 * time.Hour
-	e, _ := lifecycle.ExecutionFrom(ctx)
+	execution, _ := lifecycle.ExecutionFrom(ctx)
 	bootedAt := journal.LastRecord(ctx, stepid.Boot).Time
-	if e.Resumed && !bootedAt.IsZero() && time.Since(bootedAt) > maxBootAge {
+	if execution.Resumed && !bootedAt.IsZero() && time.Since(bootedAt) > maxBootAge {
 		return nil
 	}
 

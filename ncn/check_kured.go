@@ -17,6 +17,7 @@ func kuredIsAbsent(ctx context.Context, t Task) error {
 	if t.Broken {
 		return nil
 	}
+
 	node, err := t.readKubeNode(ctx)
 	if isReady, _ := node.Ready(); !isReady {
 		return err
@@ -29,6 +30,7 @@ func kuredIsAbsent(ctx context.Context, t Task) error {
 	case err != nil:
 		return Permanent(err)
 	}
+
 	for _, o := range objects {
 		var set daemonSet
 		if err := json.Unmarshal(o.JSON, &set); err != nil {

@@ -18,6 +18,9 @@ const (
 	validatePoll = 30 * time.Second
 	suiteTimeout = 15 * time.Minute // for one run of one suite
 	maxReason    = 500              // bytes
+
+	// suitesParam is the parameter of a pending check that lists the suites named by the request.
+	suitesParam = "suites"
 )
 
 // testTimeout is longer than the suites' retry window, so that a failure is reported with its test
@@ -73,6 +76,7 @@ func nodePassesTests(ctx context.Context, t Task) error {
 	if err != nil {
 		return err
 	}
+
 	v := newValidation(t)
 	v.isCordoned = node.Unschedulable
 	err = v.runUntilPassed(ctx)
@@ -102,7 +106,8 @@ type validation struct {
 }
 
 func newValidation(t Task) *validation {
-	args, timeouts := t.site.validateArgs(), t.site.Timeouts
+	args := t.site.validateArgs()
+	timeouts := t.site.Timeouts
 	v := &validation{task: t, result: Report{Host: t.Node.Name}, retryWindow: args.retryWindow(timeouts.Validation)}
 	switch {
 	case !t.InRun:
@@ -110,6 +115,7 @@ func newValidation(t Task) *validation {
 	case t.Before != Return: // No system is starting up, so a shorter wait is enough.
 		v.retryWindow = min(v.retryWindow, timeouts.stepTimeouts().ForServices())
 	}
+
 	if len(args.Suites) == 0 {
 		args.Suites = t.site.Platform.Tests.Suites(t)
 	}
@@ -119,6 +125,7 @@ func newValidation(t Task) *validation {
 			args.Suites = append(slices.Clip(args.Suites), name)
 		}
 	}
+
 	for _, name := range args.Suites {
 		noResponse := lifecycle.Unavailable.Errorf("no response yet")
 		v.result.Suites = append(v.result.Suites, Suite{Name: name, Tests: []Test{}, Err: noResponse})
@@ -160,14 +167,14 @@ func (v *validation) runUntilPassed(ctx context.Context) (err error) {
 // runFailedSuites runs the suites that have not passed yet.
 func (v *validation) runFailedSuites(ctx context.Context) (ok bool, reason string, err error) {
 	for i := range v.result.Suites {
-		s := &v.result.Suites[i]
-		if s.hasPassed() {
+		suite := &v.result.Suites[i]
+		if suite.hasPassed() {
 			continue
 		}
 		if err := lifecycle.SafePoint(ctx); err != nil {
 			return false, "", err
 		}
-		if err := v.runSuite(ctx, s); err != nil {
+		if err := v.runSuite(ctx, suite); err != nil {
 			return false, "", err
 		}
 	}
@@ -175,33 +182,36 @@ func (v *validation) runFailedSuites(ctx context.Context) (ok bool, reason strin
 	return reason == "", reason, nil
 }
 
-// runSuite runs one suite. A returned error is final; temporary ones are stored in s.
-func (v *validation) runSuite(ctx context.Context, s *Suite) error {
+// runSuite runs one suite. A returned error is final; temporary ones are stored in suite.
+func (v *validation) runSuite(ctx context.Context, suite *Suite) error {
 	within, cancel := context.WithTimeout(ctx, suiteTimeout)
 	defer cancel()
-	if s.Requests == 0 { // Report the wait now, because an unreachable node takes minutes to fail.
-		lifecycle.NotifyWaiting(ctx, "the suite "+s.Name, "")
-		defer lifecycle.NotifyWaitEnded(ctx, "the suite "+s.Name)
+	if suite.Requests == 0 { // Report the wait now, because an unreachable node takes minutes to fail.
+		lifecycle.NotifyWaiting(ctx, "the suite "+suite.Name, "")
+		defer lifecycle.NotifyWaitEnded(ctx, "the suite "+suite.Name)
 	}
-	tests, err := v.task.site.Platform.Tests.Run(within, v.task, s.Name)
+
+	tests, err := v.task.site.Platform.Tests.Run(within, v.task, suite.Name)
 	if err == nil && !slices.ContainsFunc(tests, func(t Test) bool { return !t.Skipped }) {
 		err = lifecycle.Internal.Errorf(
 			"none of the suite's %d tests was run: check the suite's file and its variables", len(tests))
 	}
+
 	if ctx.Err() != nil { // An interrupted attempt must not overwrite the previous result.
 		if err != nil {
 			return err
 		}
-		if len(s.Tests) > 0 {
+		if len(suite.Tests) > 0 {
 			return ctx.Err()
 		}
 	}
 
-	s.Requests++
-	s.Err, s.Tests = err, []Test{}
+	suite.Requests++
+	suite.Err = err
+	suite.Tests = []Test{}
 	switch {
 	case err == nil:
-		s.Tests = v.skipExemptTests(ctx, tests)
+		suite.Tests = v.skipExemptTests(ctx, tests)
 	case !isStillStarting(err):
 		return err
 	}
@@ -220,20 +230,20 @@ func isStillStarting(err error) bool {
 // is cordoned.
 func (v *validation) skipExemptTests(ctx context.Context, tests []Test) []Test {
 	tests = slices.Clone(tests)
-	for i, t := range tests {
-		needsPods := t.Scope == OfServingNode || t.Scope == OfCluster
-		switch reason := v.task.Spec.Waive[waiveTest+t.Title]; {
-		case !t.Failed():
+	for i, test := range tests {
+		needsPods := test.Scope == OfServingNode || test.Scope == OfCluster
+		switch reason := v.task.Spec.Waive[waiveTest+test.Title]; {
+		case !test.Failed():
 		case v.isCordoned && needsPods:
 			tests[i].Skipped = true
-			tests[i].Message = "counts only after the uncordon: " + t.Message
+			tests[i].Message = "counts only after the uncordon: " + test.Message
 			if v.task.Before == NextNode || v.task.Op == OpValidate {
 				lifecycle.SetStepWarning(ctx, "the node stays cordoned, so tests that need pods on it do not count")
 			}
 		case reason != "":
 			tests[i].Skipped = true
-			tests[i].Message = "waived (" + printable.SanitizeLine(reason, maxReason) + "): " + t.Message
-			v.waived = slices.Compact(slices.Sorted(slices.Values(append(v.waived, t.Title))))
+			tests[i].Message = "waived (" + printable.SanitizeLine(reason, maxReason) + "): " + test.Message
+			v.waived = slices.Compact(slices.Sorted(slices.Values(append(v.waived, test.Title))))
 			lifecycle.SetStepMessage(ctx, "failed, and waived: "+strings.Join(v.waived, "; "))
 		}
 	}
@@ -256,6 +266,3 @@ func (v *validation) describeFailures() string {
 	}
 	return fmt.Sprintf("%s: %s; and %d more", failed[0].Title, failed[0].Message, len(failed)-1)
 }
-
-// suitesParam is the parameter of a pending check that lists the suites named by the request.
-const suitesParam = "suites"

@@ -31,8 +31,8 @@ const (
 func (s *Site) builtInChecks() (table []Check) {
 	var (
 		inKubernetes = []lifecycle.Role{lifecycle.Master, lifecycle.Worker}
-		services     = s.Timeouts.stepTimeouts().ForServices()
-		pods         = services + s.minReady()
+		serviceTimeout     = s.Timeouts.stepTimeouts().ForServices()
+		podTimeout         = serviceTimeout + s.minReady()
 		hasKube      = !isNil(s.Kube)
 		hasGates     = s.HasLocks() && !isNil(s.Exec)
 		hasTests     = !isNil(s.Platform.Tests)
@@ -53,7 +53,7 @@ func (s *Site) builtInChecks() (table []Check) {
 	}
 
 	add(hasKube, Check{
-		Name: "kured", Roles: inKubernetes, Waiver: Waivable, Timeout: services, Run: kuredIsAbsent, ClusterWide: true,
+		Name: "kured", Roles: inKubernetes, Waiver: Waivable, Timeout: serviceTimeout, Run: kuredIsAbsent, ClusterWide: true,
 		Summary: "kured is not running in the cluster",
 		Help: "Remove kured, as docs/guides/migrate-from-kured.md describes. " +
 			"If kured cannot reboot a node now, waive this check.",
@@ -65,14 +65,14 @@ func (s *Site) builtInChecks() (table []Check) {
 		etcdWaiver = Mandatory
 	}
 	add(hasKube, Check{
-		Name: checkEtcdPods, Roles: inKubernetes, Waiver: etcdWaiver, Timeout: services,
+		Name: checkEtcdPods, Roles: inKubernetes, Waiver: etcdWaiver, Timeout: serviceTimeout,
 		ClusterWide: s.databasesAreClusterWide(),
 		Run:         databasesCanLoseNode(database.CheckEtcdPods),
 		Summary:     "the in-cluster etcd clusters have all their pods",
 		Help:        "Repair the listed pod. If its node is dead, repair or remove that node first.",
 	}, Disruption)
 	add(hasKube, Check{
-		Name: checkPostgres, Roles: inKubernetes, Waiver: Waivable, Timeout: services,
+		Name: checkPostgres, Roles: inKubernetes, Waiver: Waivable, Timeout: serviceTimeout,
 		ClusterWide: s.databasesAreClusterWide(),
 		Run:         databasesCanLoseNode(database.CheckPostgres),
 		Summary:     "the Postgres clusters have a leader and healthy, up-to-date replicas",
@@ -86,16 +86,16 @@ func (s *Site) builtInChecks() (table []Check) {
 	}, Disruption)
 
 	add(hasKube, Check{
-		Name: checkStaticPods, Roles: inKubernetes, Waiver: Waivable, Timeout: pods, Run: staticPodsAreBack,
+		Name: checkStaticPods, Roles: inKubernetes, Waiver: Waivable, Timeout: podTimeout, Run: staticPodsAreBack,
 		Summary: "the node's static pods are stable", Help: helpForPods,
 	}, Return, NextNode)
 	add(hasKube, Check{
-		Name: checkDaemonSets, Roles: inKubernetes, Waiver: Waivable, Timeout: pods, Run: daemonSetsAreBack,
+		Name: checkDaemonSets, Roles: inKubernetes, Waiver: Waivable, Timeout: podTimeout, Run: daemonSetsAreBack,
 		Summary: "the node's DaemonSet pods are stable", Help: helpForPods,
 	}, Return, NextNode)
 	add(hasKube, s.newPodsCheck(), Return, NextNode)
 	add(hasKube, Check{
-		Name: checkWorkloads, Roles: inKubernetes, Waiver: Waivable, Timeout: pods, Run: workloadsAreBack,
+		Name: checkWorkloads, Roles: inKubernetes, Waiver: Waivable, Timeout: podTimeout, Run: workloadsAreBack,
 		Summary: "the node's pods have ready replacements", Help: helpForPods,
 	}, NextNode)
 
@@ -139,6 +139,7 @@ func databasesCanLoseNode(
 		if isReady, _ := node.Ready(); !isReady { // A node that is not ready serves no database.
 			return err
 		}
+
 		runCheck := func(opts ...database.Option) (bool, string, error) {
 			if !t.site.databasesAreClusterWide() {
 				opts = append(opts, database.OnlyClustersOn(node.Name))
@@ -159,8 +160,9 @@ func databasesCanLoseNode(
 			ok, _, _ := runCheck(opts...) // On error, report the original reason.
 			return ok
 		}
-		if passes(database.TolerateLostMember()) &&
-			!passes() { // The second call rules out a fault that has just cleared.
+		// The second call rules out a fault that has just cleared.
+		needsNode := passes(database.TolerateLostMember()) && !passes()
+		if needsNode {
 			err := lifecycle.Precondition.Errorf("%w: %s", errDatabaseNeedsNode, reason)
 			if t.InRun && t.mayOtherNodeReturn(ctx) {
 				return err
@@ -178,8 +180,8 @@ func (t Task) mayOtherNodeReturn(ctx context.Context) bool {
 	if err != nil {
 		return true
 	}
-	return slices.ContainsFunc(table.Locks, func(e disruption.Lock) bool {
-		return e.Node != t.Node.Name && table.Holder(e.Node) != nil
+	return slices.ContainsFunc(table.Locks, func(lock disruption.Lock) bool {
+		return lock.Node != t.Node.Name && table.Holder(lock.Node) != nil
 	})
 }
 
@@ -203,7 +205,7 @@ func staticPodsAreBack(ctx context.Context, t Task) error {
 }
 
 // daemonSetsAreBack may let a node be uncordoned before its DaemonSet pods are stable. This is the
-// one exception to the rule that all checks pass before the uncordon (I20). A DaemonSet may need a
+// one exception to the rule that all checks pass before the uncordon. A DaemonSet may need a
 // pod that is pinned to the node, as SPIRE's agent needs its server, and that pod needs the
 // uncordon. The same check follows the uncordon, and cordons the node again if it fails.
 func daemonSetsAreBack(ctx context.Context, t Task) error {
@@ -265,14 +267,19 @@ func nodeIsHealthy(ctx context.Context, t Task) error {
 	if t.uptime == nil {
 		return gates.CheckHealthy(ctx, t.Node)
 	}
+
 	err := blameNode(gates.CheckStillHealthy(ctx, t.Node, t.uptime))
 	if errors.Is(err, gate.ErrRestarted) {
 		return Permanent(err)
 	}
-	if err == nil && t.Before == NextNode {
+	if err != nil {
+		return err
+	}
+
+	if t.Before == NextNode {
 		return t.recordCheckedState(ctx)
 	}
-	return err
+	return nil
 }
 
 // blameNode marks a failed check as [Unfit]. A check that produced no result is not the node's

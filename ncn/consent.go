@@ -166,7 +166,7 @@ func (s Spec) allWaivers() Waivers {
 	return all
 }
 
-// Loss is data or a safeguard that an operation would destroy or put at risk (I24). The node is
+// Loss is data or a safeguard that an operation would destroy or put at risk. The node is
 // refused until you [Accept] the loss. For example, "volume:NAME" is the data in a
 // PersistentVolume, and "data:PATH" is a set of files that are not backed up.
 // docs/reference/data-preservation.md lists all IDs.

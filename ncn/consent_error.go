@@ -162,9 +162,10 @@ func (e *ConsentError) describeDisks() string {
 }
 
 func (e *ConsentError) describeBackups() string {
+	const maxShown = 6 // including the ellipsis
 	shown := e.Backup.Candidates
-	if len(shown) > 6 {
-		shown = append(shown[:5:5], "…")
+	if len(shown) > maxShown {
+		shown = append(slices.Clone(shown[:maxShown-1]), "…")
 	}
 	if len(shown) == 0 {
 		return e.Backup.Reason + ", and a storage node needs one; put a copy into the backup store"

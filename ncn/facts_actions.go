@@ -44,12 +44,12 @@ type plannedAction struct {
 	Steps []journal.StepRecord `json:"steps,omitempty"`
 	Final []journal.StepRecord `json:"final,omitempty"`
 
-	// Complete is true if the job's earlier runs completed all steps. Done lists the steps that
-	// are not repeated. HasPendingFinal is true if those runs started a step, but did not complete
-	// the final steps.
-	Complete        bool     `json:"complete,omitempty"`
-	Done            []string `json:"done,omitempty"`
-	HasPendingFinal bool     `json:"hasPendingFinal,omitempty"`
+	// Complete is true if the job's earlier runs completed all steps.
+	Complete bool `json:"complete,omitempty"`
+	// Done lists the steps that are not repeated.
+	Done []string `json:"done,omitempty"`
+	// HasPendingFinal is true if earlier runs started a step, but did not complete the final steps.
+	HasPendingFinal bool `json:"hasPendingFinal,omitempty"`
 }
 
 func (a plannedAction) isPending() bool { return a.LeftOut == "" && !a.Complete }
@@ -71,7 +71,8 @@ func toStepRecords(steps []lifecycle.Step) (records []journal.StepRecord) {
 type platformFacts struct {
 	PlatformActions []plannedAction `json:"platformActions,omitempty"`
 	PlatformChecks  []selected      `json:"platformChecks,omitempty"`
-	ProbeRefusal    string          `json:"probeRefusal,omitempty"` // see NodePreview.ProbeRefusal
+	// ProbeRefusal is why the cluster would reject the probe pod, or empty.
+	ProbeRefusal string `json:"probeRefusal,omitempty"`
 }
 
 // hasHalfDoneAction reports whether the current run has started an action of the phase without

@@ -16,7 +16,8 @@ import (
 type consentBasis struct {
 	unreachableBasis
 
-	SerialAtChoice int `json:"serialAtChoice,omitempty"` // of the node's newest permit, for Backup
+	// SerialAtChoice is the serial of the node's newest permit when its backup was chosen.
+	SerialAtChoice int `json:"serialAtChoice,omitempty"`
 	// ChoseForUnreachableNode is true if the node did not respond when its backup was chosen.
 	ChoseForUnreachableNode bool `json:"choseForUnreachableNode,omitempty"`
 
@@ -30,9 +31,9 @@ type consentBasis struct {
 
 // unreachableBasis is the state of a node at the time of Consent.Unreachable.
 type unreachableBasis struct {
-	SerialAtConsent   int         `json:"serialAtConsent,omitempty"`   // of the node's newest permit
+	SerialAtConsent   int         `json:"serialAtConsent,omitempty"`   // identifies the node's newest permit
 	RunsBeforeConsent []string    `json:"runsBeforeConsent,omitempty"` // the job's runs on the node
-	LastFetch         int64       `json:"lastFetch,omitempty"`         // of the node's boot script
+	LastFetch         int64       `json:"lastFetch,omitempty"`         // identifies its last network boot
 	Service           serviceMark `json:"service,omitzero"`
 	WasAlive          bool        `json:"wasAlive,omitempty"` // the node was unreachable, but seemed alive
 	// ConsentAt is the time of the consent. It is set only if LastFetch can miss a boot.
@@ -49,10 +50,10 @@ func (b consentBasis) newAcceptances(given Consent) []string {
 
 // acceptance is a loss as it was when an operator accepted it.
 type acceptance struct {
-	Serial         int         `json:"serial,omitempty"` // of the node's newest permit
-	Parts          []string    `json:"parts,omitempty"`  // see listedLoss
+	Serial         int         `json:"serial,omitempty"` // identifies the node's newest permit
+	Parts          []string    `json:"parts,omitempty"`  // the extent of the loss, such as OSD numbers
 	WasUnreachable bool        `json:"wasUnreachable,omitempty"`
-	Service        serviceMark `json:"service,omitzero"` // of an unreachable node
+	Service        serviceMark `json:"service,omitzero"` // used only if WasUnreachable
 	// WasIdle is true if the node needed nothing, and so had no list of losses.
 	WasIdle bool `json:"wasIdle,omitempty"`
 }
@@ -82,7 +83,7 @@ type serviceMark struct {
 	Ready string    `json:"ready,omitempty"`
 	Since time.Time `json:"since,omitzero"`
 
-	OSDStart int `json:"osdStart,omitempty"` // see ceph.Client.LastStart
+	OSDStart int `json:"osdStart,omitempty"` // increases whenever one of the node's OSDs starts
 }
 
 // hasReturnedBy reports whether the node has returned to service between the two marks.
@@ -126,7 +127,7 @@ type consentEvidence struct {
 // consentVerdict is the part of a consent that still holds, and why the rest does not.
 type consentVerdict struct {
 	holds   Consent
-	expired []string // see ConsentError.Expired
+	expired []string // "unreachable", or loss IDs
 	// An unused choice of files is never dropped silently. It is rejected if another job has
 	// erased the node since, or if it was made for an unreachable node that has since recovered.
 	isChoiceOvertaken, isChoiceForUnreachableNode bool
@@ -134,64 +135,70 @@ type consentVerdict struct {
 
 // judge returns how much of the given consent still holds. Evidence can only revoke consent, never
 // grant it.
-func (b consentBasis) judge(given Consent, now consentEvidence) consentVerdict {
-	v := consentVerdict{holds: given}
-	if given.Unreachable && now.facts.rebuildsUnreachable() && !b.isStillUnreachable(now) {
-		v.holds.Unreachable = false
-		v.expired = append(v.expired, expiredUnreachable)
+func (b consentBasis) judge(given Consent, current consentEvidence) consentVerdict {
+	verdict := consentVerdict{holds: given}
+	if given.Unreachable && current.facts.rebuildsUnreachable() && !b.isStillUnreachable(current) {
+		verdict.holds.Unreachable = false
+		verdict.expired = append(verdict.expired, expiredUnreachable)
 	}
 
-	hasErased := now.permit.MayHaveErased(now.identity)
+	hasErased := current.permit.MayHaveErased(current.identity)
 	switch {
-	case given.Backup == "" || !now.op.Erases():
-	case now.op == OpRebuild && now.hasJobErasedSince(b.SerialAtChoice):
-		v.holds.Backup = "" // The node's record now names that backup, until there is a newer one.
-	case hasErased && !now.ownsPermit() && now.permit.Grant > b.SerialAtChoice:
-		v.isChoiceOvertaken = true
+	case given.Backup == "" || !current.op.Erases():
+	case current.op == OpRebuild && current.hasJobErasedSince(b.SerialAtChoice):
+		verdict.holds.Backup = "" // The node's record now names that backup, until there is a newer one.
+	case hasErased && !current.ownsPermit() && current.permit.Grant > b.SerialAtChoice:
+		verdict.isChoiceOvertaken = true
 	case given.Backup != CurrentFiles:
 		gaveUpFiles := given.Backup == NoFiles && given.Unreachable
 		wasForUnreachableNode := b.ChoseForUnreachableNode || gaveUpFiles
-		v.isChoiceForUnreachableNode = wasForUnreachableNode && now.hasFiles
-	case hasErased && now.facts.Permits.Serial > b.SerialAtChoice:
-		v.holds.Backup = "" // The files that the operator chose have been erased.
+		verdict.isChoiceForUnreachableNode = wasForUnreachableNode && current.hasFiles
+	case hasErased && current.facts.Permits.Serial > b.SerialAtChoice:
+		verdict.holds.Backup = "" // The files that the operator chose have been erased.
 	}
 
-	v.holds.Accept = maps.Clone(given.Accept)
+	verdict.holds.Accept = maps.Clone(given.Accept)
 	for _, id := range slices.Sorted(maps.Keys(given.Accept)) {
-		if a, isRecorded := b.Accepted[id]; isRecorded && !a.holds(id, now) {
-			delete(v.holds.Accept, id)
-			v.expired = append(v.expired, id)
+		if a, isRecorded := b.Accepted[id]; isRecorded && !a.holds(id, current) {
+			delete(verdict.holds.Accept, id)
+			verdict.expired = append(verdict.expired, id)
 		}
 	}
-	return v
+	return verdict
 }
 
 // isStillUnreachable reports whether an unreachable node is as it was when the job got its consent.
-func (b consentBasis) isStillUnreachable(now consentEvidence) bool {
-	hasResponded := slices.ContainsFunc(now.earlier, func(run pastRun) bool {
+func (b consentBasis) isStillUnreachable(current consentEvidence) bool {
+	hasResponded := slices.ContainsFunc(current.earlier, func(run pastRun) bool {
 		return run.facts.wasReachable() && !slices.Contains(b.RunsBeforeConsent, run.Run)
 	})
-	hasComeAlive := now.facts.State.seemsAlive() && !b.WasAlive
-	if hasResponded || now.mayHaveRun || hasComeAlive {
+	hasComeAlive := current.facts.State.seemsAlive() && !b.WasAlive
+	if hasResponded || current.mayHaveRun || hasComeAlive {
 		return false
 	}
-	isUnusedOwnPermit := now.ownsPermit() && now.permit.Unreachable && !now.permit.MayHaveErased(now.identity)
-	return now.permit.Serial <= b.SerialAtConsent || isUnusedOwnPermit
+
+	isUnusedOwnPermit := current.ownsPermit() && current.permit.Unreachable && !current.permit.MayHaveErased(current.identity)
+	return current.permit.Serial <= b.SerialAtConsent || isUnusedOwnPermit
 }
 
-func (a acceptance) holds(id string, now consentEvidence) bool {
-	f := now.facts
+// holds reports whether the acceptance of the loss with that ID is still valid.
+func (a acceptance) holds(id string, current consentEvidence) bool {
+	f := current.facts
+
 	// The rest of a rebuild still needs the consent, for example to purge the destroyed OSDs.
-	awaitsRestore := f.wasReachable() && !now.hasFiles
+	awaitsRestore := f.wasReachable() && !current.hasFiles
 	isUnfinished := f.Finishes || awaitsRestore
-	isUsed := now.op.Erases() && now.permit.Newest.Grant > a.Serial && !isUnfinished
+	isUsed := current.op.Erases() && current.permit.Newest.Grant > a.Serial && !isUnfinished
+
 	hasRecovered := a.WasUnreachable && f.wasReachable() && !f.Finishes
 	hasServed := a.WasUnreachable && f.rebuildsUnreachable() && !a.Service.ReadAt.IsZero() &&
 		a.Service.hasServedBy(f.Service)
+
 	i := indexOfLoss(f.Losses, id)
 	hasGrown := i >= 0 && slices.ContainsFunc(f.Losses[i].Parts, func(part string) bool {
 		return !slices.Contains(a.Parts, part)
 	})
+
 	return !a.WasIdle && !isUsed && !hasRecovered && !hasServed && !hasGrown
 }
 

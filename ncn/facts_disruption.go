@@ -39,9 +39,9 @@ func (f disruptionFacts) pendingItems() []disruption.PendingItem {
 
 // pendingReturnedActions returns the node's pending actions of the Returned phase.
 func (f disruptionFacts) pendingReturnedActions() (all []selected) {
-	for _, d := range f.pendingItems() {
-		if Phase(d.Phase) == Returned {
-			all = append(all, selectedOf(d))
+	for _, item := range f.pendingItems() {
+		if Phase(item.Phase) == Returned {
+			all = append(all, selectedOf(item))
 		}
 	}
 	return all
@@ -53,47 +53,47 @@ func (f disruptionFacts) isUnverified() bool {
 }
 
 func (s selected) asPendingItem() disruption.PendingItem {
-	d := disruption.PendingItem{
+	item := disruption.PendingItem{
 		Name: s.Name, Phase: string(s.Phase), Before: string(s.Before), Platform: s.Platform, Mandatory: s.Mandatory,
 	}
 	if len(s.Params) > 0 {
-		d.Params, _ = json.Marshal(s.Params) // Cannot fail: the plan has stored them as JSON.
+		item.Params, _ = json.Marshal(s.Params) // Cannot fail: the plan has stored them as JSON.
 	}
-	return d
+	return item
 }
 
-func selectedOf(d disruption.PendingItem) selected {
+func selectedOf(item disruption.PendingItem) selected {
 	s := selected{
-		Use: Use{Name: d.Name}, Phase: Phase(d.Phase), Before: CheckStage(d.Before),
-		Platform: d.Platform, Mandatory: d.Mandatory,
+		Use: Use{Name: item.Name}, Phase: Phase(item.Phase), Before: CheckStage(item.Before),
+		Platform: item.Platform, Mandatory: item.Mandatory,
 	}
-	_ = decodeKeepingNumbers(d.Params, &s.Params) // This fails only if there are none.
+	_ = decodeKeepingNumbers(item.Params, &s.Params) // This fails only if there are none.
 	return s
 }
 
 // covers reports whether the plan has the action or check of a pending item. Only a request that
 // names an action replaces its parameters.
-func (f planFacts) covers(d disruption.PendingItem) bool {
-	if d.IsAction() {
+func (f planFacts) covers(item disruption.PendingItem) bool {
+	if item.IsAction() {
 		return slices.ContainsFunc(f.Actions, func(a plannedAction) bool {
-			hasParams := a.Named || d.Params == nil || a.Phase == Returned // see withPendingReturnedActions
-			return a.Name == d.Name && hasParams
+			hasParams := a.Named || item.Params == nil || a.Phase == Returned // a Returned action inherits them
+			return a.Name == item.Name && hasParams
 		})
 	}
-	isPending := func(c selected) bool { return c.Name == d.Name && c.Before == CheckStage(d.Before) }
+	isPending := func(c selected) bool { return c.Name == item.Name && c.Before == CheckStage(item.Before) }
 	return slices.ContainsFunc(f.allChecks(), isPending)
 }
 
 // newPendingItemError returns the error for a plan that is missing the node's pending actions and
 // checks.
-func newPendingItemError(e *disruption.Lock, d disruption.PendingItem) error {
-	pending := selectedOf(d)
+func newPendingItemError(lock *disruption.Lock, item disruption.PendingItem) error {
+	pending := selectedOf(item)
 	problem := "has not succeeded"
-	if d.Succeeded {
+	if item.Succeeded {
 		problem = "must run after each boot"
 	}
 	return pending.nameWaiver(lifecycle.Precondition.Errorf(
-		"%s %s; continue job %s with the program that submitted it", pending, problem, e.Job))
+		"%s %s; continue job %s with the program that submitted it", pending, problem, lock.Job))
 }
 
 // newLostLockError returns the error for a node whose lock is lost. owner is the owner of the

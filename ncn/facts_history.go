@@ -130,16 +130,16 @@ func (r pastRun) hasRestartedNode() bool {
 
 // hasLeftDisrupted reports whether the node is now outside etcd, or off, because of one of the
 // runs. If someone else left it in that state, it counts as intact.
-func (h history) hasLeftDisrupted(now planFacts) bool {
+func (h history) hasLeftDisrupted(current planFacts) bool {
 	hasRun := func(id string) bool {
 		return slices.ContainsFunc(h, func(run pastRun) bool {
 			s := history{run}.lastAttempt(id)
 			return s.Begun || s.Outcome == lifecycle.OutcomeDone
 		})
 	}
-	isOutsideEtcd := now.Etcd != nil && now.Etcd.ID == ""
+	isOutsideEtcd := current.Etcd != nil && current.Etcd.ID == ""
 	leftOutsideEtcd := isOutsideEtcd && hasRun(stepid.EtcdLeave)
-	leftOff := now.beginsOff() && hasRun(stepid.PowerOff)
+	leftOff := current.beginsOff() && hasRun(stepid.PowerOff)
 	return leftOutsideEtcd || leftOff
 }
 
@@ -192,14 +192,14 @@ func (s *Site) findOpenRun(ctx context.Context, node string) (string, error) {
 	if isNil(s.Journal) {
 		return "", nil
 	}
-	heads, err := s.Journal.Find(ctx, journal.Query{Target: node, Open: true})
-	i := slices.IndexFunc(heads, func(h journal.RunSummary) bool {
-		return !h.ReadOnly && h.Target == node && h.Kind != OpDisarm.runKind()
+	runs, err := s.Journal.Find(ctx, journal.Query{Target: node, Open: true})
+	i := slices.IndexFunc(runs, func(run journal.RunSummary) bool {
+		return !run.ReadOnly && run.Target == node && run.Kind != OpDisarm.runKind()
 	})
 	if i < 0 {
 		return "", err
 	}
-	return heads[i].Run, err
+	return runs[i].Run, err
 }
 
 // withOpenRunLease calls f while holding the lease of the node's open run, so that no process can
@@ -237,12 +237,12 @@ func (s *Site) findFailedBoot(ctx context.Context, node string) (string, error) 
 	if isNil(s.Journal) {
 		return "", nil
 	}
-	heads, err := s.Journal.Find(ctx, journal.Query{Target: node})
-	i := slices.IndexFunc(heads, func(h journal.RunSummary) bool {
-		return opOfKind(h.Kind).isOneOf(OpRebuild, OpReboot) && h.State != lifecycle.StateRefused
+	runs, err := s.Journal.Find(ctx, journal.Query{Target: node})
+	i := slices.IndexFunc(runs, func(run journal.RunSummary) bool {
+		return opOfKind(run.Kind).isOneOf(OpRebuild, OpReboot) && run.State != lifecycle.StateRefused
 	})
-	if i < 0 || heads[i].State == lifecycle.StateDone {
+	if i < 0 || runs[i].State == lifecycle.StateDone {
 		return "", err
 	}
-	return heads[i].Run, err
+	return runs[i].Run, err
 }

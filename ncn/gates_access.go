@@ -20,6 +20,7 @@ func CheckLogin(ctx context.Context, h Host) error {
 	if err != nil {
 		return lifecycle.Wrap(err, h.Name)
 	}
+
 	err = callWithTimeout(ctx, func(ctx context.Context) error { return h.site.checkLogin(ctx, node) })
 	if reason := h.site.explainFailedLogin(ctx, node, err); reason != "" {
 		err = lifecycle.Unavailable.Errorf("%w: %s", ErrNodeDown, reason)
@@ -45,6 +46,7 @@ func (s *Site) checkLogin(ctx context.Context, node lifecycle.Node) error {
 	case m.HasXName() || isNil(s.Kube) || !node.Role.InKubernetes():
 		return m.CheckXNameAndUUID(id)
 	}
+
 	known, err := s.Kube.Node(ctx, node.Name)
 	if err != nil {
 		return err
@@ -64,6 +66,7 @@ func (s *Site) explainFailedLogin(ctx context.Context, node lifecycle.Node, fail
 	if !isUnreachable && !hasUnknownKey {
 		return ""
 	}
+
 	states, err := s.NodeStates(ctx, node.Name)
 	if err != nil {
 		return ""
@@ -83,11 +86,15 @@ func (s *Site) isReportedNotReady(ctx context.Context, node lifecycle.Node) bool
 	if isNil(s.Kube) {
 		return false
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, stateTimeout)
 	defer cancel()
 	known, err := s.Kube.Node(ctx, node.Name)
+	if err != nil {
+		return false
+	}
 	isReady, _ := known.Ready()
-	return err == nil && !isReady
+	return !isReady
 }
 
 // CheckBMC returns nil if the node's BMC is reachable and not locked. It changes nothing.
@@ -102,6 +109,7 @@ func CheckBMC(ctx context.Context, h Host) error {
 		if node.BMC == "" {
 			return lifecycle.Invalid.Errorf("the node has no BMC; add its address to the inventory")
 		}
+
 		bmc := boot.BMC{Machine: h.site.newMachine(node)}.Address()
 		if _, err := h.site.Power.State(ctx, bmc); err != nil {
 			return err
@@ -142,11 +150,14 @@ func checkCanTakeOver(ctx context.Context, h Host) error {
 	if h.site.CheckNotLocal(OpRebuild, node.Name) != nil {
 		return lifecycle.Invalid.Errorf("this program runs on %s already; name another node", node.Name)
 	}
+
 	states, err := h.site.NodeStates(ctx, node.Name)
 	if err != nil {
 		return err
 	}
-	n, refuse := states[0], lifecycle.Precondition.Errorf
+
+	n := states[0]
+	refuse := lifecycle.Precondition.Errorf
 	switch unknown := cmp.Or(n.Errors["node"], n.Errors["installer"]); {
 	case unknown != "":
 		return refuse("cannot tell whether the node keeps its disks (%s); name another node", unknown)

@@ -43,7 +43,7 @@ type Installer interface {
 	Admit(context.Context, InstallOrder) error
 }
 
-func (s *Site) installerAsks() bool { return !isNil(s.Installer) && s.Installer.RequiresAdmission() }
+func (s *Site) requiresAdmission() bool { return !isNil(s.Installer) && s.Installer.RequiresAdmission() }
 
 // StampFile identifies an installation at a site without [Platform].IdentityFile. Its three lines
 // are the [InstallOrder] ID, the image's Path and the image's Version.
@@ -183,7 +183,7 @@ func (s HostKeySource) validate() error {
 }
 
 func (s *Site) hostKeySource() HostKeySource {
-	if s.installerAsks() {
+	if s.requiresAdmission() {
 		return cmp.Or(s.HostKeys, HostKeyAnnounced)
 	}
 	return cmp.Or(s.HostKeys, HostKeyFirstBoot)

@@ -38,12 +38,14 @@ func (b batch) planRollback(ctx context.Context, n NodeState) rollbackPlan {
 	if err != nil {
 		return rollbackPlan{}
 	}
+
 	switch {
 	case b.spec.Op == OpReboot && awaitsNewImage(p):
 		b.job = "" // in a step-by-step rebuild, an earlier job chose the image
 	case b.job != "" && !b.mayChangeImages():
 		return rollbackPlan{}
 	}
+
 	spec, reason, ok := b.specForRollback(ctx, node, p)
 	if !ok {
 		return rollbackPlan{}
@@ -86,7 +88,8 @@ func (b batch) mayChangeImages() bool { return b.spec.Op.isOneOf(OpRebuild, OpUp
 func (b batch) specForRollback(
 	ctx context.Context, node lifecycle.Node, p permit.State,
 ) (_ Spec, reason string, ok bool) {
-	n, wanted := NodeState{Node: node.Name, Role: node.Role}, b.spec.ImageFor(node.Role)
+	n := NodeState{Node: node.Name, Role: node.Role}
+	wanted := b.spec.ImageFor(node.Role)
 	belongsToJob := func(id string, image machine.Image) bool {
 		isWanted := wanted != nil && *wanted == ImageRef(image)
 		return b.job == "" || b.job == id || isWanted
@@ -99,6 +102,7 @@ func (b batch) specForRollback(
 	if p.Before != nil || p.After == nil || !p.MayHaveErased(machine.Identity{}) || !belongsToJob(p.Job, *p.After) {
 		return Spec{}, "", false
 	}
+
 	status, err := nodeInstaller{b.site, node}.probeStatus(ctx)
 	if err != nil {
 		return Spec{}, "", false
@@ -107,6 +111,7 @@ func (b batch) specForRollback(
 	if fallback == (ImageRef{}) || fallback == ImageRef(*p.After) {
 		return Spec{}, "", false
 	}
+
 	spec := b.specForRepair(OpRebuild, n)
 	spec.Image = &fallback
 	return spec, "erases the node and installs the default image (the earlier one is unknown)", true
@@ -122,7 +127,8 @@ func (b batch) completeConsent(ctx context.Context, spec Spec, erased []string, 
 	if needsMore && !slices.Contains(refusal.Losses, riskToOSDs()) {
 		consent, remaining := spec.Consent[node], *refusal
 		if remaining.Disks != nil && len(erased) > 0 {
-			consent.Disks, remaining.Disks = erased, nil
+			consent.Disks = erased
+			remaining.Disks = nil
 		}
 		if options := listConsentOptions(&remaining, consent); len(options) > 0 {
 			spec.setConsent(options[0]) // the options differ only in the backup, and the likeliest is first
@@ -172,7 +178,9 @@ func (b batch) isRevertedBy(ctx context.Context, p permit.Permit, m batchMember,
 	if p.Job == b.job || p.Stage == permit.Damaged {
 		return false
 	}
-	image, change := (*machine.Image)(b.spec.ImageFor(m.Role)), p.EarlierChange
+
+	image := (*machine.Image)(b.spec.ImageFor(m.Role))
+	change := p.EarlierChange
 	if image == nil && change != nil && change.Job == b.job {
 		image = &change.To
 	}
@@ -184,6 +192,7 @@ func (b batch) isRevertedBy(ctx context.Context, p permit.Permit, m batchMember,
 	case change != nil && change.To == *image:
 		return true
 	}
+
 	runs, err := b.site.loadRuns(ctx, runsOf(host)...)
 	if err != nil {
 		return true // assume that the job has changed the node
@@ -259,7 +268,7 @@ func (b batch) adviseOnOpenJobImage(ctx context.Context, s job.Status) []job.Adv
 // hasFailedToBoot reports whether a node is on but shows no sign of life, although its installer
 // needs nothing more from the job.
 func (s *Site) hasFailedToBoot(ctx context.Context, node lifecycle.Node, order string) bool {
-	if s.installerAsks() {
+	if s.requiresAdmission() {
 		// Such an installer can neither begin nor report its end while no program serves it.
 		status, err := nodeInstaller{s, node}.probeStatus(ctx)
 		isUnderWay := slices.Contains([]InstallStage{InstallArmed, InstallAsking, InstallBegun}, status.Stage)
@@ -269,8 +278,8 @@ func (s *Site) hasFailedToBoot(ctx context.Context, node lifecycle.Node, order s
 	}
 
 	// A node that has booted with a new host key is NodeDenied.
-	now := prober{site: s, node: node, sources: fromBMC, isBrief: true}.probe(ctx).state()
-	return now.Reachability == NodeUnreachable
+	current := prober{site: s, node: node, sources: fromBMC, isBrief: true}.probe(ctx).state()
+	return current.Reachability == NodeUnreachable
 }
 
 func adviseCancelAfterRollback(s job.Status, reverted []revertedNode) []job.Advice {
@@ -310,9 +319,11 @@ func demoteContinue(list, skips []job.Advice) []job.Advice {
 	if i < 0 {
 		return list
 	}
+
 	resume := list[i]
 	resume.Reason = "only if the image is good and the remaining nodes should get it"
-	resume.Conditional, resume.Alternative = true, false
+	resume.Conditional = true
+	resume.Alternative = false
 	alternative := append(slices.Clone(skips), resume)
 	return append(slices.DeleteFunc(slices.Clone(list), continuesJob), asAlternatives(alternative)...)
 }

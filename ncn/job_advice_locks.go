@@ -31,7 +31,7 @@ func (s *Site) listIdleLocks(ctx context.Context) ([]MaintenanceLock, error) {
 	if err != nil {
 		return nil, err
 	}
-	return slices.DeleteFunc(locks, func(e MaintenanceLock) bool { return !e.isIdle() }), nil
+	return slices.DeleteFunc(locks, func(lock MaintenanceLock) bool { return !lock.isIdle() }), nil
 }
 
 // checkHasNoLock returns an error while a retired node has a maintenance lock.
@@ -40,7 +40,7 @@ func (s *Site) checkHasNoLock(ctx context.Context, node string) error {
 	if err != nil {
 		return err
 	}
-	if slices.ContainsFunc(locks, func(e MaintenanceLock) bool { return e.Node == node }) {
+	if slices.ContainsFunc(locks, func(lock MaintenanceLock) bool { return lock.Node == node }) {
 		return lifecycle.Precondition.Errorf("it has left the inventory; unlock it by force, then continue the job")
 	}
 	return nil
@@ -77,11 +77,12 @@ func (r *recovery) addRetiredNode(ctx context.Context, host job.HostStatus) {
 	if host.State == job.HostSkipped {
 		return
 	}
+
 	r.skips = append(r.skips, job.Advice{Remedy: job.RemedySkip, Host: host.Name, Reason: "it has left the inventory"})
 	role := r.members[slices.Index(hostsOf(r.members), host.Name)].Role
 	namesImage := r.mayChangeImages() && r.spec.ImageFor(role) != nil
 	if namesImage || r.spec.Op == OpUpgrade { // the image may be why the node was retired
-		r.imageDoubt = host.Name + " has not recovered"
+		r.suspectImageReason = host.Name + " has not recovered"
 	}
 }
 
@@ -102,9 +103,9 @@ func (b batch) adviseOnRetiredNodesOfOpenJob(ctx context.Context, s job.Status) 
 
 	var unlocks []job.Advice
 	locks, _ := b.site.listIdleLocks(ctx) // the job's blocker names the nodes
-	for _, e := range locks {
-		if b.site.isRetired(ctx, e.Node) {
-			unlocks = append(unlocks, adviseUnlockOfRetiredNode(e.Node))
+	for _, lock := range locks {
+		if b.site.isRetired(ctx, lock.Node) {
+			unlocks = append(unlocks, adviseUnlockOfRetiredNode(lock.Node))
 		}
 	}
 	return append(unlocks, s.Advice...)
@@ -147,18 +148,22 @@ func (b batch) adviseHigherLimit(s job.Status) []job.Advice {
 // consent, because consent applies to the state in which an operator has seen a node.
 func (b batch) specForUnstartedNodes(s job.Status) Spec {
 	spec := b.spec
-	spec.Hosts, spec.Consent, spec.ExpectedLosses = nil, nil, nil
+	spec.Hosts = nil
+	spec.Consent = nil
+	spec.ExpectedLosses = nil
+
 	hasRole := map[lifecycle.Role]bool{}
 	for _, m := range b.nodes() {
 		if state := findHost(s.Hosts, m.Host).State; state == job.HostWaiting || state == job.HostDeferred {
-			spec.Hosts, hasRole[m.Role] = append(spec.Hosts, m.Host), true
+			spec.Hosts = append(spec.Hosts, m.Host)
+			hasRole[m.Role] = true
 		}
 	}
+
 	spec.ExpectedDisks = maps.Clone(spec.ExpectedDisks)
-	maps.DeleteFunc(
-		spec.ExpectedDisks,
-		func(node string, _ []string) bool { return !slices.Contains(spec.Hosts, node) },
-	)
+	maps.DeleteFunc(spec.ExpectedDisks, func(node string, _ []string) bool {
+		return !slices.Contains(spec.Hosts, node)
+	})
 	if spec.Op != OpUpgrade {
 		return spec
 	}
@@ -180,10 +185,10 @@ func (b batch) specForUnstartedNodes(s job.Status) Spec {
 // adviseOtherDisruptions returns advice on ending the disruptions that made an ended job wait in
 // vain, or caused its refusal.
 func (b batch) adviseOtherDisruptions(ctx context.Context, s job.Status) []job.Advice {
-	isInTheWay := func(e MaintenanceLock) bool { return e.Job != s.ID && e.State != LockSkipped }
+	isInTheWay := func(lock MaintenanceLock) bool { return lock.Job != s.ID && lock.State != LockSkipped }
 	if refusal, isRefused := errors.AsType[*DisruptionLimitError](s.Err()); isRefused {
-		isInTheWay = func(e MaintenanceLock) bool {
-			return slices.ContainsFunc(refusal.Locks, func(old MaintenanceLock) bool { return old.Node == e.Node })
+		isInTheWay = func(lock MaintenanceLock) bool {
+			return slices.ContainsFunc(refusal.Locks, func(old MaintenanceLock) bool { return old.Node == lock.Node })
 		}
 	} else if !b.mayWaitForOtherDisruptions(s) {
 		return nil
@@ -191,9 +196,9 @@ func (b batch) adviseOtherDisruptions(ctx context.Context, s job.Status) []job.A
 
 	var all adviceList
 	table, _ := b.site.readCurrentLockTable(ctx) // the job's error names the nodes
-	for _, e := range describeLockTable(table) {
-		if e.isIdle() && isInTheWay(e) {
-			all.add(b.adviseUnlock(ctx, e, table.Drain(e.Node) != nil)...)
+	for _, lock := range describeLockTable(table) {
+		if lock.isIdle() && isInTheWay(lock) {
+			all.add(b.adviseUnlock(ctx, lock, table.Drain(lock.Node) != nil)...)
 		}
 	}
 	for _, d := range table.Drains {
@@ -216,26 +221,26 @@ func (b batch) adviseEndOfDrain(ctx context.Context, node string) job.Advice {
 	return withCondition(job.SubmitAdvice(spec, node, node+" is drained"), "only once the work on it is finished")
 }
 
-func (b batch) adviseUnlock(ctx context.Context, e MaintenanceLock, isDrained bool) (all []job.Advice) {
-	reason := "the disruption of " + e.Node + " has to end first"
+func (b batch) adviseUnlock(ctx context.Context, lock MaintenanceLock, isDrained bool) (all []job.Advice) {
+	reason := "the disruption of " + lock.Node + " has to end first"
 	switch {
-	case b.site.isRetired(ctx, e.Node):
-		return []job.Advice{adviseUnlockOfRetiredNode(e.Node)}
-	case b.site.canContinueOnHost(ctx, e.Job, e.Node):
-		all = b.site.borrowAdvice(ctx, e.Job, e.Node)
+	case b.site.isRetired(ctx, lock.Node):
+		return []job.Advice{adviseUnlockOfRetiredNode(lock.Node)}
+	case b.site.canContinueOnHost(ctx, lock.Job, lock.Node):
+		all = b.site.borrowAdvice(ctx, lock.Job, lock.Node)
 		for i, a := range all {
 			all[i].Reason = joinReasons(reason, a.Reason)
 		}
 		return all
-	case e.Op == OpPowerOff && b.readPowerState(ctx, e.Node).Power != power.On:
-		all = append(all, b.advisePowerOn(ctx, NodeState{Node: e.Node, Role: e.Role}, reason))
+	case lock.Op == OpPowerOff && b.readPowerState(ctx, lock.Node).Power != power.On:
+		all = append(all, b.advisePowerOn(ctx, NodeState{Node: lock.Node, Role: lock.Role}, reason))
 	}
 
-	spec := Spec{Op: OpUnlock, Hosts: []string{e.Node}}
+	spec := Spec{Op: OpUnlock, Hosts: []string{lock.Node}}
 	if isDrained { // an unlock keeps the cordon of a drain
 		spec.Op = OpUncordon
 	}
-	unlock := job.SubmitAdvice(spec, e.Node, reason)
+	unlock := job.SubmitAdvice(spec, lock.Node, reason)
 	return append(all, withCondition(unlock, "finish the work on that node first"))
 }
 
@@ -247,6 +252,7 @@ func (s *Site) adviseOnNodeOfOtherJob(ctx context.Context, id string, n NodeStat
 	return s.AdviseRepairs(ctx, n)
 }
 
+// borrowingKey marks the context of a borrowAdvice call, to prevent endless recursion.
 type borrowingKey struct{}
 
 // borrowAdvice returns the steps that job id recommends for its node, for inclusion in another
@@ -266,7 +272,8 @@ func (s *Site) borrowAdvice(ctx context.Context, id, node string) (steps []job.A
 	}
 	ctx = context.WithValue(ctx, borrowingKey{}, true)
 
-	other, showJob := facts.facts.newBatch(s, id, spec), job.Advice{Remedy: job.RemedyDetail, Host: node, Job: id}
+	other := facts.facts.newBatch(s, id, spec)
+	showJob := job.Advice{Remedy: job.RemedyDetail, Host: node, Job: id}
 	switch {
 	case isOpen && hasRemedy(other.adviseOnOpenJobImage(ctx, status), job.RemedyCancel):
 		return []job.Advice{showJob}

@@ -22,6 +22,7 @@ func (s *Site) AdviseRepairs(ctx context.Context, n NodeState) (all []job.Advice
 	if id, belongsToJob := journal.JobOfRun(n.LastRun, n.Node); belongsToJob && n.LastRunState == lifecycle.StateOpen {
 		return []job.Advice{{Remedy: job.RemedyContinue, Host: n.Node, Job: id}}
 	}
+
 	if n.needsRepair(OpDisarm) {
 		all = append(all, job.SubmitAdvice(Spec{Op: OpDisarm, Hosts: []string{n.Node}}, n.Node, ""))
 	}
@@ -109,6 +110,7 @@ func (s *Site) NodesToErase(ctx context.Context, status job.Status, consent map[
 		if consent == nil && s.isRebuiltByOtherJob(ctx, status.ID, members, h.Name) {
 			continue // only new consent lets the job erase the node
 		}
+
 		isRenewed := slices.ContainsFunc(members, func(m batchMember) bool {
 			return m.Host == h.Name && m.HasLaterConsent
 		})
@@ -124,9 +126,9 @@ func (s *Site) NodesToErase(ctx context.Context, status job.Status, consent map[
 // isRebuiltByOtherJob reports whether checkNotRebuiltByOtherJob would keep job id from erasing the
 // node. It returns false if that cannot be determined.
 func (s *Site) isRebuiltByOtherJob(ctx context.Context, id string, members []batchMember, host string) bool {
-	_, permit, err := s.readPermit(ctx, host)
+	_, newest, err := s.readPermit(ctx, host)
 	return err == nil && slices.ContainsFunc(members, func(m batchMember) bool {
-		return m.Host == host && m.wasRebuiltByOtherJob(id, permit)
+		return m.Host == host && m.wasRebuiltByOtherJob(id, newest)
 	})
 }
 
@@ -137,9 +139,10 @@ func (s *Site) isInstalledBy(ctx context.Context, id, host string) bool {
 	if err != nil {
 		return false
 	}
-	o := s.observeNode(ctx, node, func() error { return nil }) // a different store would have no permit of this job
-	p := o.permit
-	hasOtherSystem := o.state.Reachability == NodeReachable && p.IsReplacedBy(o.id)
+
+	observed := s.observeNode(ctx, node, func() error { return nil }) // a different store would have no permit of this job
+	p := observed.permit
+	hasOtherSystem := observed.state.Reachability == NodeReachable && p.IsReplacedBy(observed.id)
 	isUnrecorded := p.Job == id && p.AwaitsInstallation() && p.HasBooted && hasOtherSystem
 	return p.Newest.Job == id || isUnrecorded
 }

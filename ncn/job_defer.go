@@ -33,6 +33,7 @@ func (s *Site) nameJobHoldingLock(ctx context.Context, host string, refusal erro
 	if !s.HasLocks() {
 		return refusal
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, stateTimeout)
 	defer cancel()
 	table, _ := disruption.Read(ctx, s.lockStore()) // the refusal stands without this detail
@@ -118,6 +119,7 @@ func (r pastRun) findObstacle() journal.StepStatus {
 	if i < 0 || !isSettled || r.facts.Idle || r.facts.UpToDate {
 		return journal.StepStatus{}
 	}
+
 	s := r.Steps[i]
 	isWait := s.Effect == lifecycle.Read && !strings.HasPrefix(s.ID, stepid.ActionPrefix)
 	if isWait || s.ID == stepid.Drain || r.State == lifecycle.StateRefused {
@@ -134,6 +136,7 @@ func (s *Site) isClusterWide(cause error) bool {
 	if errors.Is(cause, errUpgradeWouldHalt) {
 		return true
 	}
+
 	failure, isCheckError := errors.AsType[*CheckError](cause)
 	if !isCheckError {
 		return false
@@ -227,6 +230,7 @@ func (b batch) neededGroups() map[string][]string {
 			needs[group] = order[:i]
 		}
 	}
+
 	for _, m := range b.members {
 		if b.timer == nil && b.selection.hasPhase(AfterJob) && !slices.Contains(needs[rollout.AfterJob], m.Group) {
 			needs[rollout.AfterJob] = append(needs[rollout.AfterJob], m.Group)
@@ -278,6 +282,7 @@ func (b batch) predictDeferrals(ctx context.Context, nodes []NodePreview) (_ []N
 			unexplained = 0
 			continue
 		}
+
 		n.Deferred = true
 		if isPlanned(*n) {
 			n.Err = wrapRefusal(n.obstacle, n.Node)

@@ -39,6 +39,7 @@ func (d *PreviewDetails) withExpectedLosses(spec Spec) Spec {
 			maps.Copy(all[n.Node], spec.ExpectedLosses[n.Node])
 		}
 	}
+
 	if len(all) > 0 && spec.Op.UsesField("expectedLosses") {
 		spec.ExpectedLosses = all
 	}
@@ -61,11 +62,11 @@ func (b *batch) takeExpectedLosses() error {
 
 // checkLossesAsExpected returns ErrLossChanged if a newly accepted loss has grown since it was
 // shown.
-func (b batch) checkLossesAsExpected(m batchMember, now lossExtents) error {
+func (b batch) checkLossesAsExpected(m batchMember, current lossExtents) error {
 	for _, id := range append(m.newAcceptances(b.spec.Consent[m.Host]), droppedItems) {
 		shown, wasShown := b.expectedLosses[m.Host][id]
 		isNew := func(part string) bool { return !slices.Contains(shown, part) }
-		if wasShown && slices.ContainsFunc(now[id], isNew) {
+		if wasShown && slices.ContainsFunc(current[id], isNew) {
 			return lifecycle.Wrap(lifecycle.Conflict.Errorf("%.100q: %w", id, ErrLossChanged), m.Host)
 		}
 	}
@@ -91,13 +92,14 @@ func (b batch) previewDroppedItems(ctx context.Context, nodes []NodePreview) err
 	if !b.spec.dropsPending() {
 		return nil
 	}
+
 	locks, err := b.site.MaintenanceLocks(ctx)
 	for i, n := range nodes {
 		parts := []string{}
-		for _, e := range locks {
-			if e.Node == n.Node && e.State != LockWaiting {
-				nodes[i].Drops = &e
-				parts = slices.Concat([]string{"job " + e.Job + " " + string(e.State)}, e.Actions, e.Checks)
+		for _, lock := range locks {
+			if lock.Node == n.Node && lock.State != LockWaiting {
+				nodes[i].Drops = &lock
+				parts = slices.Concat([]string{"job " + lock.Job + " " + string(lock.State)}, lock.Actions, lock.Checks)
 			}
 		}
 		nodes[i].extents = lossExtents{droppedItems: parts}
@@ -113,6 +115,7 @@ func (b batch) checkPendingAsExpected(ctx context.Context) error {
 	if len(nodes) == 0 {
 		return nil
 	}
+
 	if err := b.previewDroppedItems(ctx, nodes); err != nil {
 		return err
 	}

@@ -61,6 +61,7 @@ func (b batch) planPostUpgrade(ctx context.Context, p *planner, post batchMember
 
 	p.spec = Spec{Op: OpPostUpgrade, Waive: b.spec.Waive}
 	p.facts.Hosts = b.spec.Hosts
+
 	class := slices.DeleteFunc(slices.Clone(nodes), func(n lifecycle.Node) bool {
 		return !isSameImageClass(n.Role, post.Role) || !slices.Contains(b.spec.Hosts, n.Name)
 	})
@@ -75,10 +76,11 @@ func (b batch) planPostUpgrade(ctx context.Context, p *planner, post batchMember
 	}
 
 	plan, err := p.buildPlan(ctx, nodes[first].Name, id)
-	if err == nil {
-		plan.Target = post.Host
+	if err != nil {
+		return plan, err
 	}
-	return plan, err
+	plan.Target = post.Host
+	return plan, nil
 }
 
 type imageChange struct {
@@ -88,30 +90,31 @@ type imageChange struct {
 
 // readImageChange returns the image change that the job has made on a node, or else the one that it
 // would make.
-func (b batch) readImageChange(ctx context.Context, node lifecycle.Node) (c imageChange) {
-	c.err = guard.CallContext(ctx, "the request", func() error {
+func (b batch) readImageChange(ctx context.Context, node lifecycle.Node) (change imageChange) {
+	change.err = guard.CallContext(ctx, "the request", func() error {
 		state, err := b.site.newPermitLog(node).Read(ctx)
 		if err != nil {
 			return err
 		}
 		if made := state.LastImageChange(machine.Identity{}); made != nil && made.Job == b.job {
-			c.from, c.to = ImageRef(made.From), ImageRef(made.To)
+			change.from, change.to = ImageRef(made.From), ImageRef(made.To)
 			return nil
 		}
 
 		status, err := nodeInstaller{b.site, node}.status(ctx)
-		c.to = *cmp.Or(b.spec.ImageFor(node.Role), &status.Next.Image)
-		id, _ := b.site.newMachine(node).Inspect(ctx)
+		change.to = *cmp.Or(b.spec.ImageFor(node.Role), &status.Next.Image)
+		id, _ := b.site.newMachine(node).Inspect(ctx) // zero if the node is down
 		if b.site.keepsRunningImage() && b.spec.ImageFor(node.Role) == nil && id.Booted.Image.Path != "" {
-			c.to = ImageRef(id.Booted.Image)
+			change.to = ImageRef(id.Booted.Image)
 		}
-		c.from = ImageRef(id.Booted.Image)
-		if c.from.Path == "" && status.Next.Image != c.to {
-			c.from = status.Next.Image // the node is down, or has booted from its disk
+
+		change.from = ImageRef(id.Booted.Image)
+		if change.from.Path == "" && status.Next.Image != change.to {
+			change.from = status.Next.Image // the node is down, or has booted from its disk
 		}
 		return err
 	})
-	return c
+	return change
 }
 
 func appendIfMissing(images []ImageRef, image ImageRef) []ImageRef {
@@ -126,6 +129,7 @@ func appendIfMissing(images []ImageRef, image ImageRef) []ImageRef {
 func (b batch) planJobPhase(ctx context.Context, phase Phase, id string, earlier history) (*lifecycle.Plan, error) {
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
+
 	for i, run := range slices.Backward(earlier) {
 		if run.State == lifecycle.StateDone {
 			// The phase runs again for deferred nodes, so only the runs since its last success
@@ -138,8 +142,10 @@ func (b batch) planJobPhase(ctx context.Context, phase Phase, id string, earlier
 	p := b.newPlanner(earlier)
 	p.spec = Spec{Op: b.spec.Op, Waive: b.spec.Waive}
 	p.facts.Node.Name = string(phase)
-	p.facts.Plan, p.facts.Planned = id, p.site.currentTime()
+	p.facts.Plan = id
+	p.facts.Planned = p.site.currentTime()
 	p.facts.Hosts = b.spec.Hosts
+
 	actions := slices.DeleteFunc(slices.Clone(b.selection.Actions), func(a selected) bool { return a.Phase != phase })
 	if err := p.planActions(ctx, actions); err != nil {
 		return nil, err

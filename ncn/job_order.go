@@ -30,7 +30,9 @@ const (
 // policyWithUpgradeOrder adds the upgrade order to the caller's policy. The caller's concurrency
 // limit applies to the workers.
 func policyWithUpgradeOrder(p rollout.Policy) rollout.Policy {
-	p.Serial, p.MaxPerGroup, p.MaxByGroup = true, 1, map[string]int{workerGroup: max(1, p.MaxConcurrent)}
+	p.Serial = true
+	p.MaxPerGroup = 1
+	p.MaxByGroup = map[string]int{workerGroup: max(1, p.MaxConcurrent)}
 	p.After = map[string][]string{PostStorage: {storageGroup}, PostKubernetes: {masterGroup, workerGroup, lastGroup}}
 	return p
 }
@@ -56,6 +58,7 @@ func orderUpgradeHosts(site *Site, spec Spec, nodes []lifecycle.Node) ([]batchMe
 			groups[name] = []batchMember{{Host: name, Role: role, Group: name, Post: true}}
 		}
 	}
+
 	var members []batchMember
 	for _, group := range upgradeOrder() {
 		members = append(members, groups[group]...)
@@ -131,6 +134,7 @@ func (b batch) groupByZone(ctx context.Context) error {
 	if !usesGroups || !slices.ContainsFunc(b.members, func(m batchMember) bool { return m.Group == "" }) {
 		return nil
 	}
+
 	if err := b.site.requireTransports(viaKube); err != nil {
 		return err
 	}
@@ -143,6 +147,7 @@ func (b batch) groupByZone(ctx context.Context) error {
 	for _, n := range nodes {
 		zones[n.Name] = n.Labels[zoneLabel]
 	}
+
 	for i, m := range b.members {
 		if m.Group != "" {
 			continue
@@ -188,7 +193,9 @@ func (b batch) policyWithControlPlaneFirst(p rollout.Policy) rollout.Policy {
 	if !slices.ContainsFunc(b.members, func(m batchMember) bool { return m.Group == controlPlaneGroup }) {
 		return p
 	}
-	widths, after := map[string]int{}, map[string][]string{}
+
+	widths := map[string]int{}
+	after := map[string][]string{}
 	maps.Copy(widths, p.MaxByGroup)
 	maps.Copy(after, p.After)
 	widths[controlPlaneGroup] = 1
@@ -197,6 +204,7 @@ func (b batch) policyWithControlPlaneFirst(p rollout.Policy) rollout.Policy {
 			after[m.Group] = append(slices.Clip(p.After[m.Group]), controlPlaneGroup)
 		}
 	}
+
 	p.MaxByGroup = widths
 	p.After = after
 	return p

@@ -18,7 +18,9 @@ import (
 
 func (b batch) newPlanner(earlier history) *planner {
 	p := newPlanner(b.site, b.spec)
-	p.selection, p.earlier, p.report = b.selection, earlier, b.report
+	p.selection = b.selection
+	p.earlier = earlier
+	p.report = b.report
 	p.facts.Job = b.job
 	p.facts.MayDefer = b.countsDisruptions()
 	p.onlyListsLosses = b.onlyListsLosses
@@ -72,6 +74,7 @@ func (b batch) planNode(ctx context.Context, p *planner, m batchMember, id strin
 	if p.facts.UpToDate {
 		p.spec.ExpectedDisks = nil
 	}
+
 	if b.onlyListsLosses {
 		return p.draftPlan(ctx, m.Host, id)
 	}
@@ -115,6 +118,7 @@ func (b batch) isNodeWorkDone(ctx context.Context, m batchMember, earlier histor
 	if !op.isOneOf(OpUpgrade, OpRebuild) && !isRetriedReboot {
 		return false, nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
 	node, err := b.site.findNode(ctx, host)
@@ -130,6 +134,7 @@ func (b batch) isNodeWorkDone(ctx context.Context, m batchMember, earlier histor
 		}
 		isInstalledByThisJob := b.job != "" && state.Newest.Job == b.job
 		isInstalled = m.wasRebuiltByOtherJob(b.job, state) || isInstalledByThisJob
+
 		c := b.spec.Consent[host]
 		hasOwnChoices := c.Backup != "" || len(c.Disks) > 0 || c.accepts(LossOSDs)
 		if hasOwnChoices && state.Newest.Job != b.job {
@@ -142,71 +147,90 @@ func (b batch) isNodeWorkDone(ctx context.Context, m batchMember, earlier histor
 		}
 	}
 
-	now, err := b.site.newMachine(node).ReadVerifiedIdentity(ctx)
+	identity, err := b.site.newMachine(node).ReadVerifiedIdentity(ctx)
 	if err != nil {
 		return false, ctx.Err() // the planner deals with an unreachable node
 	}
+
 	// If the running image is unknown, only this job's own installation counts.
-	isImageShown := b.site.Platform.Boot != nil || now.Booted.Image.Path != ""
+	isImageShown := b.site.Platform.Boot != nil || identity.Booted.Image.Path != ""
 	wanted := b.spec.narrowToNode(node).Image
-	if wanted != nil && isImageShown && ImageRef(now.Booted.Image) != *wanted {
+	if wanted != nil && isImageShown && ImageRef(identity.Booted.Image) != *wanted {
 		return false, nil
 	}
+
 	// The node may have booted the new kernel while its disks still hold the old OS installation.
-	if op != OpReboot && now.Mark.Image != now.Booted.Image.String() {
+	if op != OpReboot && identity.Mark.Image != identity.Booted.Image.String() {
 		return false, nil
 	}
+
 	isConfirmedByImage := op == OpUpgrade && isImageShown
-	hasProgressed := isRetry && hasBootedOrInstalledSince(op, earlier, now)
+	hasProgressed := isRetry && hasBootedOrInstalledSince(op, earlier, identity)
 	if !isConfirmedByImage && !isInstalled && !hasProgressed {
 		return false, nil
 	}
 
-	states, err := b.site.NodeStates(ctx, host)
+	state, err := b.readCompleteState(ctx, host)
 	if err != nil {
 		return false, err
 	}
-	state := states[0]
-	for _, source := range []string{"node", "installer", "kubernetes", "backups"} {
-		if reason := state.Errors[source]; reason != "" {
-			return false, lifecycle.Unavailable.Errorf("cannot determine whether the %s is needed: %s", op, reason)
-		}
-	}
-	isBroken := slices.ContainsFunc(state.Problems, func(p Problem) bool { return !p.needsOnlyVerification() })
-	runsNextImage := state.RunningImage != "" && state.RunningImage == state.NextImage
-	if !isImageShown {
-		runsNextImage = hasProgressed
-	}
+
 	if !isImageShown && wanted != nil { // the installer may have forgotten the image
 		last, err := b.site.newPermitLog(node).Read(ctx)
 		if err != nil {
 			return false, err
 		}
-		if !last.ConfirmsImage(now, (*machine.Image)(wanted)) {
+		if !last.ConfirmsImage(identity, (*machine.Image)(wanted)) {
 			return false, nil
 		}
 	}
-	if isBroken {
+
+	isBroken := slices.ContainsFunc(state.Problems, func(p Problem) bool { return !p.needsOnlyVerification() })
+	switch {
+	case isBroken:
 		return false, nil
+	case op == OpReboot:
+		return true, nil
+	case isImageShown:
+		return state.RunningImage != "" && state.RunningImage == state.NextImage, nil
+	default:
+		return hasProgressed, nil
 	}
-	return op == OpReboot || runsNextImage, nil
+}
+
+// readCompleteState returns the node's state, or Unavailable if a source that isNodeWorkDone
+// depends on has failed.
+func (b batch) readCompleteState(ctx context.Context, host string) (NodeState, error) {
+	states, err := b.site.NodeStates(ctx, host)
+	if err != nil {
+		return NodeState{}, err
+	}
+
+	for _, source := range []string{"node", "installer", "kubernetes", "backups"} {
+		if reason := states[0].Errors[source]; reason != "" {
+			return NodeState{}, lifecycle.Unavailable.Errorf(
+				"cannot determine whether the %s is needed: %s", b.spec.Op, reason)
+		}
+	}
+	return states[0], nil
 }
 
 // hasBootedOrInstalledSince reports whether the node was rebooted (for OpReboot) or reinstalled
 // (for other operations) since the job's first run on it.
-func hasBootedOrInstalledSince(op Op, earlier history, now machine.Identity) bool {
+func hasBootedOrInstalledSince(op Op, earlier history, identity machine.Identity) bool {
 	first := earlier[0].facts
 	switch {
 	case op != OpReboot:
-		return first.Installed != "" && first.Installed != now.Installed
+		return first.Installed != "" && first.Installed != identity.Installed
 	case earlier.wasAttempted(stepid.Boot) || earlier.wasAttempted(stepid.BootScript):
-		return first.Boot != now.Boot
+		return first.Boot != identity.Boot
 	}
-	// The job has not booted the node. Somebody else's reboot counts only if no action had to run
+
+	// The job has not booted the node. A reboot outside the job counts only if no action had to run
 	// before the boot.
 	precedesBoot := func(a plannedAction) bool { return a.Phase == Drained || a.Phase == Off }
 	wasReachable := first.Boot != ""
-	return wasReachable && first.Boot != now.Boot && !slices.ContainsFunc(first.Actions, precedesBoot)
+	return wasReachable && first.Boot != identity.Boot && !slices.ContainsFunc(first.Actions, precedesBoot)
 }
 
 // restorePlan is the [lifecycle.Planner] of the job's runs. It uses the recorded facts and reads
@@ -216,7 +240,9 @@ func (b batch) restorePlan(ctx context.Context, kind string, args, facts json.Ra
 	if err := b.site.requireTransports(); err != nil {
 		return nil, err
 	}
-	op, isJobPhase := opOfKind(kind), Phase(strings.TrimPrefix(kind, kindPrefix)).runsOncePerJob()
+
+	op := opOfKind(kind)
+	isJobPhase := Phase(strings.TrimPrefix(kind, kindPrefix)).runsOncePerJob()
 	isUnknownKind := op == "" || op == OpUpgrade || op == OpRollback
 	if !isJobPhase && isUnknownKind {
 		return nil, lifecycle.NotFound.Errorf(
@@ -224,13 +250,15 @@ func (b batch) restorePlan(ctx context.Context, kind string, args, facts json.Ra
 	}
 
 	p := b.newPlanner(nil)
-	p.spec, p.facts = Spec{}, planFacts{}
+	p.spec = Spec{}
+	p.facts = planFacts{}
 	if err := cmp.Or(decodeKeepingNumbers(args, &p.spec), decodeKeepingNumbers(facts, &p.facts)); err != nil {
 		return nil, lifecycle.Invalid.Errorf("the plan in the journal cannot be read: %w", err)
 	}
 	if err := p.checkMayResume(ctx); err != nil && !b.isCanceled(ctx) {
 		return nil, err
 	}
+
 	for i, a := range p.facts.Actions {
 		if a.LeftOut == "" {
 			steps, _ := p.remainingSteps(a)
@@ -253,7 +281,7 @@ func (b batch) restorePlan(ctx context.Context, kind string, args, facts json.Ra
 // checkLaterRolesPrerequisites blocks the first node of an upgrade if the upgrade would halt at a
 // later role. A partially rebuilt node is exempt.
 func (b batch) checkLaterRolesPrerequisites(ctx context.Context, first batchMember, f planFacts) error {
-	if b.spec.Op != OpUpgrade || b.job == "" || !f.State.serves() {
+	if b.spec.Op != OpUpgrade || b.job == "" || !f.State.mayBeInService() {
 		return nil
 	}
 	isFirst, err := b.isFirstToUpgrade(ctx, first)

@@ -88,11 +88,13 @@ func (s *Site) previewJob(ctx context.Context, spec *Spec, report job.ReportPlan
 	if b.shouldDropIdleNodes(ctx) {
 		b.members, b.isIdle = b.withoutIdleNodes(details.Nodes)
 	}
+
 	pinned := details.withExpectedLosses(*spec)
 	if len(pinned.ExpectedDisks) == 0 {
 		pinned.ExpectedDisks = details.expectedDisks()
 	}
 	*spec = b.spec
+
 	prediction := job.Prediction{
 		Spec: pinned, Details: details, Judge: details.judge,
 		Blocker: details.findBlocker(), Deferred: details.listDeferred(),
@@ -108,6 +110,7 @@ func (s *Site) previewUpdate(ctx context.Context, old job.Status, spec *Spec, fa
 	if err != nil {
 		return job.Prediction{}, wrapRefusal(err, "")
 	}
+
 	rest := slices.DeleteFunc(slices.Clone(b.nodes()), func(m batchMember) bool {
 		state := findHost(old.Hosts, m.Host).State
 		return state == job.HostDone || state == job.HostSkipped
@@ -115,18 +118,21 @@ func (s *Site) previewUpdate(ctx context.Context, old job.Status, spec *Spec, fa
 	details := &PreviewDetails{Op: spec.Op, Nodes: mapParallel(rest, func(m batchMember) NodePreview {
 		return b.previewNode(ctx, m, b.dropUnstartedRun(ctx, runsOf(findHost(old.Hosts, m.Host)))...)
 	})}
+
 	prediction := job.Prediction{Spec: details.withExpectedLosses(*spec), Details: details}
 	*spec = b.spec
 	return prediction, b.checkPreviewAsExpected(details.Nodes)
 }
 
 func (s *Site) buildDetails(ctx context.Context, b batch, report job.ReportPlan) (_ *PreviewDetails, err error) {
-	spec, nodes := b.spec, b.nodes()
+	spec := b.spec
+	nodes := b.nodes()
 	reporting := b // a copy, because the plans made for the advice must not be reported
 	reporting.reportPlan = report
 	details := &PreviewDetails{Op: spec.Op, Nodes: b.predictTurns(ctx, reporting.previewNodes(ctx))}
 	details.Nodes, details.halt = b.predictDeferrals(ctx, details.Nodes)
 	details.Advice = b.adviseRequest(ctx, details.Nodes)
+
 	for _, a := range b.selection.Actions {
 		if a.Phase.runsOncePerJob() && !spec.Waive.hasWaiver(a.Name) {
 			details.Actions = append(details.Actions, a.Name)
@@ -145,6 +151,7 @@ func (s *Site) buildDetails(ctx context.Context, b batch, report job.ReportPlan)
 	if err := fillKubeVersions(ctx, s.Kube, details.Nodes); err != nil {
 		return details, err
 	}
+
 	if masters := byRole[lifecycle.Master]; masters != nil && s.requireTransports(viaEtcd, viaEtcdPeers) == nil {
 		details.Etcd, err = etcdFailureTolerance(ctx, s, masters)
 		if err != nil {
@@ -194,7 +201,7 @@ func etcdFailureTolerance(ctx context.Context, s *Site, masters []string) (*Tole
 	if err != nil {
 		return nil, err
 	}
-	return &Tolerance{now, worst}, nil
+	return &Tolerance{Now: now, Worst: worst}, nil
 }
 
 // cephFailureTolerance queries whether Ceph can tolerate the loss of each of the nodes. While one
@@ -214,14 +221,14 @@ func (s *Site) cephFailureTolerance(ctx context.Context, hosts []string) (*Toler
 		return r
 	})
 
-	now := 1
+	tolerance := 1
 	for _, r := range responses {
 		if r.err != nil {
 			return nil, r.err
 		}
 		if !r.okToStop {
-			now = 0
+			tolerance = 0
 		}
 	}
-	return &Tolerance{now, now - 1}, nil
+	return &Tolerance{Now: tolerance, Worst: tolerance - 1}, nil
 }

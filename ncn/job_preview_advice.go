@@ -36,8 +36,10 @@ func (b batch) adviseRequest(ctx context.Context, nodes []NodePreview) (all []jo
 	if first.NeedsAccessRepair() {
 		return all
 	}
+
 	for i, option := range listConsentOptions(first, b.spec.Consent[first.Node]) {
-		spec, reason := b.spec, describeConsentOption(first, option)
+		spec := b.spec
+		reason := describeConsentOption(first, option)
 		spec.Consent = maps.Clone(spec.Consent)
 		spec.addConsent(first.Node, option)
 		if len(others.Nodes) > 0 {
@@ -45,6 +47,7 @@ func (b batch) adviseRequest(ctx context.Context, nodes []NodePreview) (all []jo
 			reason = fmt.Sprintf("%s: %s; also accepts the listed losses of other nodes", first.Node, reason)
 		}
 		spec = (&PreviewDetails{Nodes: nodes}).withExpectedLosses(spec)
+
 		advice := job.SubmitAdvice(spec, first.Node, reason)
 		advice.Alternative = i > 0 || givesUpData(first, option) || len(others.Nodes) > 0
 		all = append(all, advice)

@@ -113,6 +113,7 @@ func (b batch) previewNodes(ctx context.Context) []NodePreview {
 	return mapParallel(b.nodes(), func(m batchMember) NodePreview { return b.previewNode(ctx, m) })
 }
 
+// previewNode plans one node. In a job's preview, it also has the plan dry-run.
 func (b batch) previewNode(ctx context.Context, m batchMember, earlierRuns ...string) NodePreview {
 	var facts planFacts
 	var drains bool
@@ -121,7 +122,9 @@ func (b batch) previewNode(ctx context.Context, m batchMember, earlierRuns ...st
 	err := guard.CallContext(ctx, "the planning", func() (err error) {
 		var p *planner
 		plan, p, err = b.planMember(ctx, m, earlierRuns)
-		facts, drains, pods = p.facts, p.drains, p.predictedPods
+		facts = p.facts
+		drains = p.drains
+		pods = p.predictedPods
 		return err
 	})
 	var dryRunErr error
@@ -129,6 +132,29 @@ func (b batch) previewNode(ctx context.Context, m batchMember, earlierRuns ...st
 		dryRunErr = b.reportPlan(m.Host, plan, wrapRefusal(err, m.Host)).Err()
 	}
 
+	preview := b.describeFacts(m, facts)
+	preview.Drains = drains
+	leavesEtcd := func(s lifecycle.Step) bool { return s.ID == stepid.EtcdLeave }
+	preview.LeavesEtcd = plan != nil && slices.ContainsFunc(plan.Steps, leavesEtcd)
+	preview.addDrainBlockers(pods, facts.MayDefer)
+
+	if isPreview := b.reportPlan != nil; isPreview && preview.DrainBlocked && dryRunErr == nil {
+		dryRunErr = lifecycle.Precondition.Errorf("%w", preview.stuckDrain) // the real run would wait for the PDB first
+	}
+	isObstacle := errors.As(dryRunErr, new(*CheckError)) || errors.Is(dryRunErr, kubenode.ErrDrainBlocked)
+	if isObstacle && !b.site.isClusterWide(dryRunErr) {
+		preview.obstacle = dryRunErr
+	}
+
+	if err != nil {
+		preview.Err = wrapRefusal(err, m.Host)
+		preview.Refused = lifecycle.CauseText(preview.Err)
+	}
+	return preview
+}
+
+// describeFacts returns the part of a node's preview that follows from the facts of its plan.
+func (b batch) describeFacts(m batchMember, facts planFacts) NodePreview {
 	preview := NodePreview{
 		Node:           m.Host,
 		Role:           m.Role,
@@ -141,15 +167,19 @@ func (b batch) previewNode(ctx context.Context, m batchMember, earlierRuns ...st
 		KeptDisks:      exportDisks(facts.disksKept()),
 		Losses:         exportLosses(facts.Losses),
 		UpToDate:       facts.UpToDate,
-		Drains:         drains,
 		Idle:           facts.Idle || facts.NotNeeded,
 		PodsCannotMove: facts.PodsCannotMove,
+
+		PowerNotVerified:   facts.Switch.Unverified,
+		ProbeRefusal:       facts.ProbeRefusal,
+		MissingBackupPaths: facts.MissingPaths,
 	}
 	bootsFromDisks := b.site.keepsRunningImage() && !facts.installsSystem(b.spec.Op)
 	if bootsFromDisks && b.spec.Op.has(restarts) { // the installer's default image does not matter
 		preview.NextImage = preview.RunningImage
 	}
-	preview.DisksNotEnforced = facts.InstallerErases && !facts.InstallerAsks && !facts.UpToDate && !facts.NotNeeded
+
+	preview.DisksNotEnforced = facts.InstallerErases && !facts.RequiresAdmission && !facts.UpToDate && !facts.NotNeeded
 	isErased := b.spec.Op.Erases() && !facts.Finishes && !facts.UpToDate && !preview.Idle
 	preview.DisksNotScanned = isErased && b.site.newScanScope().SkipsEverything()
 	preview.extents = extentsOf(facts.Losses)
@@ -159,32 +189,6 @@ func (b batch) previewNode(ctx context.Context, m batchMember, earlierRuns ...st
 		}
 	}
 
-	neverAllows := func(b kube.BudgetStatus) bool { return b.NeverAllows }
-	for _, pod := range pods {
-		if pod.Blocked && slices.ContainsFunc(pod.Budgets, neverAllows) {
-			preview.UnevictablePods = append(preview.UnevictablePods, pod)
-		}
-		if pod.Stuck {
-			preview.StuckPods = append(preview.StuckPods, pod)
-		}
-	}
-	unevictable := preview.UnevictablePods
-	needsAttention := func(p kube.PodPrediction) bool { return p.NeedsAttention }
-	if i := slices.IndexFunc(unevictable, needsAttention); i >= 0 {
-		preview.DrainBlocked = facts.MayDefer
-		pod := unevictable[i].Pod
-		cause := &kube.UnevictableError{Pods: []kube.PodRef{pod}, Reason: pod.String() + ": " + unevictable[i].Reason}
-		preview.stuckDrain = fmt.Errorf("%w: %w", kubenode.ErrDrainBlocked, cause)
-	}
-	if isPreview := b.reportPlan != nil; isPreview && preview.DrainBlocked && dryRunErr == nil {
-		dryRunErr = lifecycle.Precondition.Errorf("%w", preview.stuckDrain) // the real run would wait for the PDB first
-	}
-
-	leavesEtcd := func(s lifecycle.Step) bool { return s.ID == stepid.EtcdLeave }
-	preview.LeavesEtcd = plan != nil && slices.ContainsFunc(plan.Steps, leavesEtcd)
-	preview.PowerNotVerified = facts.Switch.Unverified
-	preview.ProbeRefusal = facts.ProbeRefusal
-	preview.MissingBackupPaths = facts.MissingPaths
 	if facts.JobOp.Erases() || facts.JobOp == OpRestore {
 		preview.Services = hostservice.ListUnits(facts.Services)
 	}
@@ -198,22 +202,37 @@ func (b batch) previewNode(ctx context.Context, m batchMember, earlierRuns ...st
 			preview.Checks = append(preview.Checks, c.Name)
 		}
 	}
+
 	if facts.OSDs != nil {
-		preview.OSDs, preview.ReducesRedundancy = facts.OSDs.All, facts.OSDs.ReducesRedundancy
+		preview.OSDs = facts.OSDs.All
+		preview.ReducesRedundancy = facts.OSDs.ReducesRedundancy
 	}
 	preview.Unreachable = facts.rebuildsUnreachable()
 	preview.Alive = preview.Unreachable && facts.State.seemsAlive()
 	if facts.Source != facts.Backup {
 		preview.Backup = facts.Source
 	}
-
-	isObstacle := errors.As(dryRunErr, new(*CheckError)) || errors.Is(dryRunErr, kubenode.ErrDrainBlocked)
-	if isObstacle && !b.site.isClusterWide(dryRunErr) {
-		preview.obstacle = dryRunErr
-	}
-	if err != nil {
-		preview.Err = wrapRefusal(err, m.Host)
-		preview.Refused = lifecycle.CauseText(preview.Err)
-	}
 	return preview
+}
+
+// addDrainBlockers records the pods that would hold up the drain. mayDefer is true if the job can
+// continue without the node.
+func (n *NodePreview) addDrainBlockers(pods []kube.PodPrediction, mayDefer bool) {
+	neverAllows := func(b kube.BudgetStatus) bool { return b.NeverAllows }
+	for _, pod := range pods {
+		if pod.Blocked && slices.ContainsFunc(pod.Budgets, neverAllows) {
+			n.UnevictablePods = append(n.UnevictablePods, pod)
+		}
+		if pod.Stuck {
+			n.StuckPods = append(n.StuckPods, pod)
+		}
+	}
+
+	needsAttention := func(p kube.PodPrediction) bool { return p.NeedsAttention }
+	if i := slices.IndexFunc(n.UnevictablePods, needsAttention); i >= 0 {
+		first := n.UnevictablePods[i]
+		cause := &kube.UnevictableError{Pods: []kube.PodRef{first.Pod}, Reason: first.Pod.String() + ": " + first.Reason}
+		n.DrainBlocked = mayDefer
+		n.stuckDrain = fmt.Errorf("%w: %w", kubenode.ErrDrainBlocked, cause)
+	}
 }

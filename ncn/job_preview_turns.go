@@ -23,19 +23,21 @@ func (s *Site) AwaitPreview(
 ) (job.Preview, error) {
 	deadline := time.Now().Add(cmp.Or(max(s.Limits.DisruptionDeadline, 0), rollout.DefaultDisruptionDeadline))
 	interval := 6 * cmp.Or(max(s.PollInterval, 0), 5*time.Second) // each preview probes every node
+
 	var cause string
 	for {
-		p, err := jobs.Preview(ctx, spec, opts...)
+		preview, err := jobs.Preview(ctx, spec, opts...)
 		if err != nil {
-			return p, err
+			return preview, err
 		}
-		details := PreviewDetailsOf(p)
+
+		details := PreviewDetailsOf(preview)
 		if details == nil || !spec.Op.Erases() || !time.Now().Before(deadline) {
-			return p, nil
+			return preview, nil
 		}
 		i := slices.IndexFunc(details.Nodes, NodePreview.MayClearAfterWait)
 		if i < 0 {
-			return p, nil
+			return preview, nil
 		}
 		if !s.hasLiveOwner(ctx) {
 			return jobs.Preview(ctx, spec, opts...) // the disruption may just have ended
@@ -47,7 +49,7 @@ func (s *Site) AwaitPreview(
 		}
 		select {
 		case <-ctx.Done():
-			return p, lifecycle.Wrap(ctx.Err(), "")
+			return preview, lifecycle.Wrap(ctx.Err(), "")
 		case <-time.After(interval):
 		}
 	}
@@ -55,8 +57,8 @@ func (s *Site) AwaitPreview(
 
 func (s *Site) hasLiveOwner(ctx context.Context) bool {
 	locks, _ := s.MaintenanceLocks(ctx) // the preview reports the error
-	return slices.ContainsFunc(locks, func(e MaintenanceLock) bool {
-		return e.State == LockRunning && !disruption.SeemsDead(e.Heartbeat)
+	return slices.ContainsFunc(locks, func(lock MaintenanceLock) bool {
+		return lock.State == LockRunning && !disruption.SeemsDead(lock.Heartbeat)
 	})
 }
 
@@ -69,26 +71,27 @@ func (b batch) predictTurns(ctx context.Context, nodes []NodePreview) []NodePrev
 		return nodes
 	}
 	table, _ := b.site.readCurrentLockTable(ctx) // planning reports the error
-	if len(table.Locks)+len(table.Reservations)+len(table.Drains) == 0 {
+	if len(table.Locks) == 0 && len(table.Reservations) == 0 && len(table.Drains) == 0 {
 		return nodes
 	}
 
 	ends := map[string]func() bool{}
-	for _, e := range table.Locks {
-		ends[e.Node] = sync.OnceValue(func() bool { return b.wouldEndLock(ctx, e) })
+	for _, lock := range table.Locks {
+		ends[lock.Node] = sync.OnceValue(func() bool { return b.wouldEndLock(ctx, lock) })
 	}
+
 	return mapParallel(nodes, func(n NodePreview) NodePreview {
 		if !needsTurn(n) {
 			return n
 		}
 		_ = guard.CallContext(ctx, "the planning", func() error { // after a panic, the preview stays as planned
-			v := b.predictVerdict(ctx, table, n.Node)
-			stays := func(e disruption.Lock) bool { return e.End == disruption.Drained || !ends[e.Node]() }
-			if slices.ContainsFunc(v.Stuck, stays) {
-				n.Blocked = newDisruptionLimitError(v)
+			verdict := b.predictVerdict(ctx, table, n.Node)
+			stays := func(lock disruption.Lock) bool { return lock.End == disruption.Drained || !ends[lock.Node]() }
+			if slices.ContainsFunc(verdict.Stuck, stays) {
+				n.Blocked = newDisruptionLimitError(verdict)
 			} else {
-				n.WaitReason = v.Reason
-				if v.Stuck != nil {
+				n.WaitReason = verdict.Reason
+				if verdict.Stuck != nil {
 					n.WaitReason += "; the job ends that disruption first"
 				}
 			}
@@ -106,18 +109,20 @@ func (b batch) predictVerdict(ctx context.Context, table disruption.Table, host 
 	if err != nil {
 		return disruption.Verdict{}
 	}
-	c := newRequester(b.site, b.spec, "")
-	c.setNode(node)
-	req, err := c.newRequest(ctx, disruption.Capacity)
+
+	claimant := newRequester(b.site, b.spec, "")
+	claimant.setNode(node)
+	req, err := claimant.newRequest(ctx, disruption.Capacity)
 	if err != nil {
 		return disruption.Verdict{}
 	}
+
 	reservation := disruption.Reservation{Subject: req.Subject, Need: req.Need, Limits: req.Limits}
-	if v := table.Decide(reservation); v.Reason == "" || v.Holder != nil {
+	if verdict := table.Decide(reservation); verdict.Reason == "" || verdict.Holder != nil {
 		return disruption.Verdict{}
 	}
 
-	health := c.probeHealth(ctx)
+	health := claimant.probeHealth(ctx)
 	if health == nodeDown {
 		return disruption.Verdict{}
 	}
@@ -137,14 +142,14 @@ func (s *Site) readCurrentLockTable(ctx context.Context) (disruption.Table, erro
 
 // wouldEndLock reports whether the job would get past an abandoned lock: the lock does not count,
 // belongs to one of the job's nodes, or can be released automatically.
-func (b batch) wouldEndLock(ctx context.Context, e disruption.Lock) bool {
-	if e.End == disruption.Drained {
+func (b batch) wouldEndLock(ctx context.Context, lock disruption.Lock) bool {
+	if lock.End == disruption.Drained {
 		return false
 	}
-	if b.site.isSkippedInJob(ctx, e) {
-		e.End = disruption.Skipped
+	if b.site.isSkippedInJob(ctx, lock) {
+		lock.End = disruption.Skipped
 	}
-	return !e.Counts() || slices.Contains(hostsOf(b.members), e.Node) || b.site.checkCanAutoUnlock(ctx, e, nil) == nil
+	return !lock.Counts() || slices.Contains(hostsOf(b.members), lock.Node) || b.site.checkCanAutoUnlock(ctx, lock, nil) == nil
 }
 
 // checkHasRoom returns Precondition if a reboot of the node would wait for a job, or would be
@@ -155,13 +160,14 @@ func checkHasRoom(ctx context.Context, site *Site, node lifecycle.Node) error {
 	if holder := table.Holder(node.Name); holder != nil {
 		return lifecycle.Precondition.Errorf("job %s is working on the node", holder.Job)
 	}
-	switch v := b.predictVerdict(ctx, table, node.Name); {
+
+	switch verdict := b.predictVerdict(ctx, table, node.Name); {
 	case err != nil && newFencedSite(site).readNodeHealth(ctx, node) != nodeDown:
 		return err
-	case v.Stuck == nil && v.Reason != "":
-		return lifecycle.Precondition.Errorf("%s", v.Reason)
-	case slices.ContainsFunc(v.Stuck, func(e disruption.Lock) bool { return !b.wouldEndLock(ctx, e) }):
-		return newDisruptionLimitError(v)
+	case verdict.Stuck == nil && verdict.Reason != "":
+		return lifecycle.Precondition.Errorf("%s", verdict.Reason)
+	case slices.ContainsFunc(verdict.Stuck, func(lock disruption.Lock) bool { return !b.wouldEndLock(ctx, lock) }):
+		return newDisruptionLimitError(verdict)
 	}
 	return nil
 }

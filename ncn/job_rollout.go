@@ -13,7 +13,8 @@ import (
 )
 
 func (b batch) newRollout() *rollout.Rollout {
-	op, byHost := b.spec.Op, map[string]batchMember{}
+	op := b.spec.Op
+	byHost := map[string]batchMember{}
 	var posts []string
 	for _, m := range b.members {
 		byHost[m.Host] = m
@@ -21,6 +22,7 @@ func (b batch) newRollout() *rollout.Rollout {
 			posts = append(posts, m.Host)
 		}
 	}
+
 	turns := &turns{batch: b, byHost: byHost, current: map[string]*turn{}}
 	plan := func(ctx context.Context, host string, earlier []string) (*lifecycle.Plan, error) {
 		ofHost := b
@@ -68,15 +70,18 @@ func (b batch) newRollout() *rollout.Rollout {
 		r.Policy = policyWithUpgradeOrder(r.Policy)
 	}
 	r.Policy = b.policyWithControlPlaneFirst(r.Policy)
+
 	if b.countsDisruptions() {
 		r.Unavailable = turns.listUnavailable
-		r.Needs, r.Deferred = b.neededGroups(), b.timer.listDeferred()
+		r.Needs = b.neededGroups()
+		r.Deferred = b.timer.listDeferred()
 		r.Blame = func(ctx context.Context, host string, runs []string, err error) rollout.Blame {
 			return b.blame(ctx, byHost[host], runs, err)
 		}
 		r.StillUnavailable = turns.listStillUnavailable
 		r.IsOutAfterRun = func(string) bool { return op == OpDrain }
 	}
+
 	r.Policy = b.site.Limits.fillIn(r.Policy)
 	if b.checksHealthBetweenWaves() {
 		r.Health = b.newWaveHealthCheck()
@@ -142,6 +147,7 @@ func (b batch) checkNodeHealthy(ctx context.Context, host string, runs history) 
 	if err := p.findAndSetNode(ctx, host); err != nil {
 		return lifecycle.Wrap(err, host)
 	}
+
 	health := selected{Use: Use{Name: checkHealthy}, Before: Return, Platform: true, Mandatory: true}
 	isForOtherRole := func(c selected) bool { return !c.fitsRole(f.Node.Role) }
 	f.PlatformChecks = appendMissing(f.PlatformChecks, []selected{health})

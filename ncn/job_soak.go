@@ -114,6 +114,7 @@ func (b batch) checkSoak(ctx context.Context, h scheduler.DoneHost) error {
 	if !h.IsSoaking || b.site.isRetired(ctx, h.Host) {
 		return nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
 	runs, err := b.site.loadRuns(ctx, h.Run)
@@ -124,6 +125,7 @@ func (b batch) checkSoak(ctx context.Context, h scheduler.DoneHost) error {
 	if data == nil { // the node needed no work, or the operation has no checks
 		return nil
 	}
+
 	var checked checkedState
 	if err := json.Unmarshal(data, &checked); err != nil {
 		return fmt.Errorf("the checks of run %s cannot be read: %w", h.Run, err)
@@ -170,11 +172,11 @@ func (s *Site) loadUnlockAfter(ctx context.Context, h scheduler.DoneHost) (histo
 // checkKeepsBoot returns an error if the node has left the given boot, or a rollback is about to
 // end that boot.
 func (s *Site) checkKeepsBoot(ctx context.Context, node lifecycle.Node, boot string) error {
-	now, err := s.newMachine(node).Inspect(ctx)
+	identity, err := s.newMachine(node).Inspect(ctx)
 	if err != nil {
 		return err
 	}
-	if now.Boot != boot {
+	if identity.Boot != boot {
 		return newSoakError("the node has booted again since its checks")
 	}
 

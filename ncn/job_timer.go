@@ -31,10 +31,10 @@ const (
 
 // timerFacts holds the additional facts of a timer's job. The maps are keyed by node.
 type timerFacts struct {
-	Since    map[string]time.Time `json:"since,omitempty"`    // see WaitingNode.Since
+	Since    map[string]time.Time `json:"since,omitempty"`    // when each node first needed the work
 	Deferred map[string]deferral  `json:"deferred,omitempty"` // the nodes that the job will not try
 
-	BlockedDrains map[string]blockedDrain `json:"blockedDrains,omitempty"` // of earlier jobs
+	BlockedDrains map[string]blockedDrain `json:"blockedDrains,omitempty"` // carried over from earlier jobs
 }
 
 type deferral struct {
@@ -94,9 +94,9 @@ func (b batch) checkFitForTimer(ctx context.Context, p *planner) error {
 // checkNodesAreVerified ran. The timer's next call runs that node's checks.
 func (b batch) checkNoOtherJobHasFailed(ctx context.Context) error {
 	table, err := disruption.Read(ctx, b.site.lockStore())
-	for _, e := range table.Locks {
-		if e.Job != b.job && b.site.isAbandonedUnverified(ctx, table, e) {
-			return lifecycle.Precondition.Errorf("%s has not passed its checks since job %s; repair it", e.Node, e.Job)
+	for _, lock := range table.Locks {
+		if lock.Job != b.job && b.site.isAbandonedUnverified(ctx, table, lock) {
+			return lifecycle.Precondition.Errorf("%s has not passed its checks since job %s; repair it", lock.Node, lock.Job)
 		}
 	}
 	return err
@@ -104,22 +104,22 @@ func (b batch) checkNoOtherJobHasFailed(ctx context.Context) error {
 
 // isAbandonedUnverified reports whether a job has changed the node, no owner is working on it, and
 // no operator has skipped it.
-func (s *Site) isAbandonedUnverified(ctx context.Context, table disruption.Table, e disruption.Lock) bool {
-	holder := table.Holder(e.Node)
+func (s *Site) isAbandonedUnverified(ctx context.Context, table disruption.Table, lock disruption.Lock) bool {
+	holder := table.Holder(lock.Node)
 	isOwned := holder != nil && !disruption.SeemsDead(holder.Renewed)
-	if e.IsIntact() || isOwned || isPoweredOffByOperator(e) {
+	if lock.IsIntact() || isOwned || isPoweredOffByOperator(lock) {
 		return false
 	}
-	if s.isSkippedInJob(ctx, e) {
-		e.End = disruption.Skipped
+	if s.isSkippedInJob(ctx, lock) {
+		lock.End = disruption.Skipped
 	}
-	return e.Counts()
+	return lock.Counts()
 }
 
 // isPoweredOffByOperator reports whether an operator has turned a worker or standalone host off,
 // and nothing else has changed it. Such a node is unavailable, but has not failed.
-func isPoweredOffByOperator(e disruption.Lock) bool {
-	return !e.Role.HasQuorum() && Op(e.Op) == OpPowerOff && e.End == disruption.HandedOver && !e.NeedsTaint
+func isPoweredOffByOperator(lock disruption.Lock) bool {
+	return !lock.Role.HasQuorum() && Op(lock.Op) == OpPowerOff && lock.End == disruption.HandedOver && !lock.NeedsTaint
 }
 
 // resolveTimerJob plans each node once and keeps those that may need the work. last is the timer's
@@ -148,6 +148,7 @@ func resolveTimerJob(
 	if err := cmp.Or(ctx.Err(), site.findClusterFault(ctx, nodes)); err != nil {
 		return b, nil, err
 	}
+
 	nodes = slices.DeleteFunc(nodes, func(n NodePreview) bool { return n.Idle && n.Err == nil })
 	if err := b.deferRefusedNodes(ctx, nodes, refusals); err != nil {
 		return b, nil, err
@@ -243,16 +244,16 @@ func (b batch) deferRefusedNodes(ctx context.Context, nodes []NodePreview, refus
 		return err
 	}
 
-	var full error
+	var limitErr error
 	if slices.ContainsFunc(nodes, func(n NodePreview) bool { return n.Err == nil }) {
 		ctx, cancel := context.WithTimeout(ctx, planTimeout)
 		defer cancel()
-		out, err := b.listLastingDisruptions(ctx)
+		out, err := b.listUnattendedDisruptions(ctx)
 		if err != nil {
 			return err
 		}
 		if limit := b.site.limitsOf(b.spec, "").Total; len(out) >= limit {
-			full = lifecycle.Precondition.Errorf(
+			limitErr = lifecycle.Precondition.Errorf(
 				"%w (%d) is used up by %v; repair those nodes, or raise maxUnavailable",
 				errLimitIsUsedUp, limit, out[:min(len(out), maxAdvisedNodes)])
 		}
@@ -260,25 +261,26 @@ func (b batch) deferRefusedNodes(ctx context.Context, nodes []NodePreview, refus
 
 	for i := range nodes {
 		n := &nodes[i]
-		n.Err = cmp.Or(n.Err, claimed[n.Node], refusals[n.Node], full, n.obstacle)
+		n.Err = cmp.Or(n.Err, claimed[n.Node], refusals[n.Node], limitErr, n.obstacle)
 		if n.Err != nil {
-			n.Deferred, n.Refused = true, lifecycle.CauseText(lifecycle.Wrap(n.Err, n.Node))
+			n.Deferred = true
+			n.Refused = lifecycle.CauseText(lifecycle.Wrap(n.Err, n.Node))
 			b.timer.Deferred[n.Node] = deferral{Reason: n.Refused, Causes: journal.CausesOf(n.Err)}
 		}
 	}
 	return nil
 }
 
-// listLastingDisruptions returns the unavailable nodes that no job is going to return.
-func (b batch) listLastingDisruptions(ctx context.Context) ([]lifecycle.Disruption, error) {
+// listUnattendedDisruptions returns the unavailable nodes that no job is going to return.
+func (b batch) listUnattendedDisruptions(ctx context.Context) ([]lifecycle.Disruption, error) {
 	out, err := (&turns{batch: b}).listUnavailable(ctx)
 	if err != nil {
 		return nil, err
 	}
 	table, err := disruption.Read(ctx, b.site.lockStore())
-	for _, e := range table.Locks {
-		if isPoweredOffByOperator(e) && table.Holder(e.Node) == nil {
-			out = append(out, lifecycle.Disruption{Host: e.Node, Reason: "powered off"})
+	for _, lock := range table.Locks {
+		if isPoweredOffByOperator(lock) && table.Holder(lock.Node) == nil {
+			out = append(out, lifecycle.Disruption{Host: lock.Node, Reason: "powered off"})
 		}
 	}
 	return out, err
@@ -304,7 +306,8 @@ func (s *Site) listNodesOfOpenJobs(ctx context.Context) (map[string]error, error
 // that were waiting in the last job get runs that change nothing, so that they are no longer
 // reported as waiting.
 func (b *batch) keepWaitingNodes(needWork []NodePreview, last job.Status) {
-	now, earlier := b.site.currentTime().UTC(), map[string]time.Time{}
+	now := b.site.currentTime().UTC()
+	earlier := map[string]time.Time{}
 	for _, w := range WaitingNodes(last) {
 		earlier[w.Node] = w.Since
 	}
@@ -332,7 +335,8 @@ func (b *batch) keepWaitingNodes(needWork []NodePreview, last job.Status) {
 		return m.isNode() && b.timer.Since[m.Host].IsZero()
 	})
 	b.spec.Hosts = hostsOf(b.nodes())
-	if canGo := len(needWork) > len(b.timer.Deferred); !canGo {
+
+	if hasNodeToTry := len(needWork) > len(b.timer.Deferred); !hasNodeToTry {
 		b.dropJobPhase(BeforeJob)
 		if !isPending {
 			b.dropJobPhase(AfterJob)
@@ -363,7 +367,9 @@ func (b *batch) putTroubledNodesLast(last job.Status) {
 	if len(b.spec.Policy.After) > 0 { // Policy.After depends on the order of the hosts
 		return
 	}
-	rank, hasFailed := map[string]int{}, map[string]bool{}
+
+	rank := map[string]int{}
+	hasFailed := map[string]bool{}
 	for i, h := range last.Hosts {
 		hasFailed[h.Name] = h.State.IsFailure() && h.State != job.HostCanceled && h.State != job.HostRefused
 		switch {
@@ -374,6 +380,7 @@ func (b *batch) putTroubledNodesLast(last job.Status) {
 			rank[h.Name] = i
 		}
 	}
+
 	for i, m := range b.members {
 		if m.Group == controlPlaneGroup && hasFailed[m.Host] {
 			// The workers do not wait for a failed master, just as they do not for a deferred one.
@@ -381,7 +388,7 @@ func (b *batch) putTroubledNodesLast(last job.Status) {
 		}
 	}
 
-	part := func(m batchMember) int {
+	sectionOf := func(m batchMember) int {
 		switch {
 		case m.Host == rollout.BeforeJob:
 			return 0
@@ -393,7 +400,7 @@ func (b *batch) putTroubledNodesLast(last job.Status) {
 		return 3
 	}
 	slices.SortStableFunc(b.members, func(x, y batchMember) int {
-		return cmp.Or(part(x)-part(y), rank[x.Host]-rank[y.Host])
+		return cmp.Or(sectionOf(x)-sectionOf(y), rank[x.Host]-rank[y.Host])
 	})
 }
 
@@ -416,7 +423,8 @@ func WaitingNodes(s job.Status) (waiting []WaitingNode) {
 	}
 	for _, h := range s.Hosts {
 		if since, isNode := f.Timer.Since[h.Name]; isNode && h.State != job.HostDone {
-			waiting = append(waiting, WaitingNode{h.Name, since, h.State, cmp.Or(h.Message, s.Halted)})
+			reason := cmp.Or(h.Message, s.Halted)
+			waiting = append(waiting, WaitingNode{Node: h.Name, Since: since, State: h.State, Reason: reason})
 		}
 	}
 	return waiting

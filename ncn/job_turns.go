@@ -70,10 +70,12 @@ func (ts *turns) unreserve(ctx context.Context, host string) {
 
 // reserve implements [rollout.Rollout.Reserve]. A post-upgrade's run reserves its own node.
 func (ts *turns) reserve(ctx context.Context, in rollout.Turn) (blocker string, err error) {
-	b, m := ts.batch, ts.byHost[in.Host]
+	b := ts.batch
+	m := ts.byHost[in.Host]
 	if !m.isNode() || m.Untouched || b.isIdle || b.site.needOf(b.spec, m.Role) == "" {
 		return "", nil
 	}
+
 	t := ts.findOrAdd(in)
 	if t.node.Name == "" {
 		if err := callWithTimeout(ctx, func(ctx context.Context) error {
@@ -86,17 +88,23 @@ func (ts *turns) reserve(ctx context.Context, in rollout.Turn) (blocker string, 
 	}
 
 	blocker, err = b.takeTurn(ctx, t, m, in)
-	if b.timer != nil && len(in.Runs) == 0 && blocker == "" && err == nil {
+	if err != nil {
+		return blocker, wrapRefusal(err, in.Host)
+	}
+
+	startsNode := len(in.Runs) == 0 && blocker == ""
+	if b.timer != nil && startsNode {
 		err = b.checkNoOtherJobHasFailed(ctx)
 	}
 	return blocker, wrapRefusal(err, in.Host)
 }
 
+// takeTurn tries to reserve the node. blocker is why the node must keep waiting, or "".
 func (b batch) takeTurn(ctx context.Context, t *turn, m batchMember, in rollout.Turn) (blocker string, err error) {
-	v, err := t.try(ctx, t.need, in.Unavailable)
-	if err == nil && v.Reason != "" {
-		if b.lowerNeed(ctx, t, m, in.Runs) || b.autoUnlockIfDue(ctx, t, v.Stuck) {
-			v, err = t.try(ctx, t.need, in.Unavailable)
+	verdict, err := t.try(ctx, t.need, in.Unavailable)
+	if err == nil && verdict.Reason != "" {
+		if b.lowerNeed(ctx, t, m, in.Runs) || b.autoUnlockIfDue(ctx, t, verdict.Stuck) {
+			verdict, err = t.try(ctx, t.need, in.Unavailable)
 		}
 	}
 
@@ -109,17 +117,17 @@ func (b batch) takeTurn(ctx context.Context, t *turn, m batchMember, in rollout.
 		return "", nil
 	case err != nil:
 		return "", err
-	case v.Holder != nil && b.spec.Op == OpUnlock:
-		return v.Reason, t.watchHolder(*v.Holder)
+	case verdict.Holder != nil && b.spec.Op == OpUnlock:
+		return verdict.Reason, t.watchHolder(*verdict.Holder)
 	}
 
-	if v.Stuck != nil && t.autoUnlockErr != nil {
-		v.Reason += "; " + t.autoUnlockErr.Error()
+	if verdict.Stuck != nil && t.autoUnlockErr != nil {
+		verdict.Reason += "; " + t.autoUnlockErr.Error()
 	}
-	if v.Stuck != nil && b.waitsForAbandonedLocks() {
-		return newDisruptionLimitError(v).Error(), nil
+	if verdict.Stuck != nil && b.waitsForAbandonedLocks() {
+		return newDisruptionLimitError(verdict).Error(), nil
 	}
-	return v.Reason, t.trackWait(v)
+	return verdict.Reason, t.trackWait(verdict)
 }
 
 // shouldRetryReservation reports whether a host keeps waiting after a temporary error. A host that
@@ -170,14 +178,15 @@ func (b batch) autoUnlockIfDue(ctx context.Context, t *turn, stuck []disruption.
 	if len(stuck) == 0 || time.Since(t.lastAutoUnlock) < 12*b.site.pollInterval() {
 		return false
 	}
+
 	t.autoUnlockErr = nil
-	for _, e := range stuck {
-		e = b.site.noteIfSkipped(ctx, e)
-		if !e.Counts() || e.End == disruption.Drained {
+	for _, lock := range stuck {
+		lock = b.site.noteIfSkipped(ctx, lock)
+		if !lock.Counts() || lock.End == disruption.Drained {
 			continue
 		}
-		if err := b.site.autoUnlock(ctx, e, nil); err != nil && t.autoUnlockErr == nil {
-			t.autoUnlockErr = fmt.Errorf("%s cannot return to service (%s)", e.Node, lifecycle.CauseText(err))
+		if err := b.site.autoUnlock(ctx, lock, nil); err != nil && t.autoUnlockErr == nil {
+			t.autoUnlockErr = fmt.Errorf("%s cannot return to service (%s)", lock.Node, lifecycle.CauseText(err))
 		}
 	}
 	t.lastAutoUnlock = time.Now()
@@ -186,9 +195,9 @@ func (b batch) autoUnlockIfDue(ctx context.Context, t *turn, stuck []disruption.
 
 // autoUnlock runs an unlock job on a node whose checks pass now. It runs each check once
 // beforehand, because the job would wait for a failing check.
-func (s *Site) autoUnlock(ctx context.Context, e disruption.Lock, waive Waivers) error {
+func (s *Site) autoUnlock(ctx context.Context, lock disruption.Lock, waive Waivers) error {
 	began := time.Now()
-	if err := s.checkCanAutoUnlock(ctx, e, waive); err != nil {
+	if err := s.checkCanAutoUnlock(ctx, lock, waive); err != nil {
 		return err
 	}
 
@@ -196,8 +205,9 @@ func (s *Site) autoUnlock(ctx context.Context, e disruption.Lock, waive Waivers)
 	timeout := timeToSettle + s.minReady() + 3*time.Since(began) // the job repeats the checks
 	within, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	jobs, id := s.newJobService(nil), s.newRunID()
-	err := jobs.Run(within, Spec{Op: OpUnlock, Hosts: []string{e.Node}, Waive: waive}, job.WithID(id))
+	jobs := s.newJobService(nil)
+	id := s.newRunID()
+	err := jobs.Run(within, Spec{Op: OpUnlock, Hosts: []string{lock.Node}, Waive: waive}, job.WithID(id))
 	if lifecycle.StateOf(err) == lifecycle.StateOpen { // nobody else would end the job
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stateTimeout)
 		defer cancel()
@@ -221,11 +231,12 @@ func nameInterruptedStep(ctx context.Context, jobs *job.Service, id string, inte
 	return interruption
 }
 
-func (s *Site) checkCanAutoUnlock(ctx context.Context, e disruption.Lock, waive Waivers) error {
-	if e.Unfinished != "" {
-		return fmt.Errorf("%s is not finished", e.Unfinished)
+func (s *Site) checkCanAutoUnlock(ctx context.Context, lock disruption.Lock, waive Waivers) error {
+	if lock.Unfinished != "" {
+		return fmt.Errorf("%s is not finished", lock.Unfinished)
 	}
-	spec := Spec{Op: OpUnlock, Hosts: []string{e.Node}, Waive: waive}
+
+	spec := Spec{Op: OpUnlock, Hosts: []string{lock.Node}, Waive: waive}
 	b, err := resolveBatch(ctx, s, spec)
 	if err != nil {
 		return err
@@ -236,7 +247,7 @@ func (s *Site) checkCanAutoUnlock(ctx context.Context, e disruption.Lock, waive 
 	}
 
 	stages := []CheckStage{Return}
-	mayPassNextNode := e.Stage == disruption.Returned || e.Unfit || !e.Role.InKubernetes()
+	mayPassNextNode := lock.Stage == disruption.Returned || lock.Unfit || !lock.Role.InKubernetes()
 	// A NextNode check may need a Returned action, such as the one that rejoins a load balancer.
 	if mayPassNextNode && len(p.facts.pendingReturnedActions()) == 0 {
 		stages = append(stages, NextNode)
@@ -247,29 +258,32 @@ func (s *Site) checkCanAutoUnlock(ctx context.Context, e disruption.Lock, waive 
 
 // noteIfSkipped records in the lock table that an operator has skipped the node in its job, so that
 // programs with other journals see it too. It returns the updated lock.
-func (s *Site) noteIfSkipped(ctx context.Context, e disruption.Lock) disruption.Lock {
-	if !s.isSkippedInJob(ctx, e) {
-		return e
+func (s *Site) noteIfSkipped(ctx context.Context, lock disruption.Lock) disruption.Lock {
+	if !s.isSkippedInJob(ctx, lock) {
+		return lock
 	}
-	_, err := disruption.Update(ctx, s.lockStore(), e.Node, func(r *disruption.Table) error {
-		if now := r.Lock(e.Node); now != nil && now.Stamp == e.Stamp {
-			now.End = disruption.Skipped
+
+	_, err := disruption.Update(ctx, s.lockStore(), lock.Node, func(table *disruption.Table) error {
+		if current := table.Lock(lock.Node); current != nil && current.Stamp == lock.Stamp {
+			current.End = disruption.Skipped
 		}
 		return nil
 	})
-	if err == nil {
-		e.End = disruption.Skipped
+	if err != nil {
+		return lock // The lock keeps counting until a later call succeeds.
 	}
-	return e
+
+	lock.End = disruption.Skipped
+	return lock
 }
 
-func (s *Site) isSkippedInJob(ctx context.Context, e disruption.Lock) bool {
-	if e.End != disruption.Failed || isNil(s.Journal) {
+func (s *Site) isSkippedInJob(ctx context.Context, lock disruption.Lock) bool {
+	if lock.End != disruption.Failed || isNil(s.Journal) {
 		return false
 	}
-	status, _ := job.New(s.Journal).Get(ctx, e.Job) // the job may be in another journal
+	status, _ := job.New(s.Journal).Get(ctx, lock.Job) // the job may be in another journal
 	return slices.ContainsFunc(status.Hosts, func(h job.HostStatus) bool {
-		return h.Name == e.Node && h.State == job.HostSkipped
+		return h.Name == lock.Node && h.State == job.HostSkipped
 	})
 }
 
@@ -279,8 +293,8 @@ func (s *Site) recordSkip(ctx context.Context, node string) {
 		return
 	}
 	table, _ := disruption.Read(ctx, s.lockStore()) // the next caller with this journal catches up
-	if e := table.Lock(node); e != nil && table.Holder(node) == nil {
-		s.noteIfSkipped(ctx, *e)
+	if lock := table.Lock(node); lock != nil && table.Holder(node) == nil {
+		s.noteIfSkipped(ctx, *lock)
 	}
 }
 
@@ -323,6 +337,8 @@ func (ts *turns) listUnreachable(ctx context.Context, hosts []string) []lifecycl
 	})...)
 }
 
+// mergeWithLockTable returns the result of list without the nodes that the lock table already
+// counts. It adds the job's own idle locks, and skipped standalone hosts.
 func (ts *turns) mergeWithLockTable(
 	ctx context.Context, list func(context.Context) ([]lifecycle.Disruption, error),
 ) ([]lifecycle.Disruption, error) {
@@ -332,40 +348,46 @@ func (ts *turns) mergeWithLockTable(
 	if err != nil {
 		return nil, err
 	}
+
 	table := before
-	if slices.ContainsFunc(out, func(o lifecycle.Disruption) bool { return !before.Counts(o.Host) }) {
+	if slices.ContainsFunc(out, func(d lifecycle.Disruption) bool { return !before.Counts(d.Host) }) {
 		table, _ = disruption.Read(ctx, site.lockStore())
 	}
 
 	expectsDrains := ts.batch.expectsDrainedNodes(table, out)
 	var listed []lifecycle.Disruption
 	isListed := map[string]bool{}
-	for _, o := range out {
-		lock, isOwn := table.Lock(o.Host), ts.hasIdleLock(table, o.Host)
-		isRemoved := lock != nil && !lock.Counts() && o.Reason == notInKubernetes
+	for _, d := range out {
+		lock := table.Lock(d.Host)
+		isOwn := ts.hasIdleLock(table, d.Host)
+		isRemoved := lock != nil && !lock.Counts() && d.Reason == notInKubernetes
 		if isRemoved {
 			continue
 		}
-		isCountedByTable := before.Counts(o.Host) || table.Counts(o.Host)
+		isCountedByTable := before.Counts(d.Host) || table.Counts(d.Host)
 		if isCountedByTable && !isOwn {
 			continue
 		}
-		if isOwn && slices.Contains(lock.Runs, o.By) {
-			o = ts.batch.describeOwnLock(*lock)
+
+		if isOwn && slices.Contains(lock.Runs, d.By) {
+			d = ts.batch.describeOwnLock(*lock)
 		}
-		isExpectedDrain := expectsDrains && table.Drain(o.Host) != nil
-		if isExpectedDrain || ts.batch.takesCordonBack(ctx, o) {
-			o.By = "" // so that the job neither defers the node nor waits for it
+		isExpectedDrain := expectsDrains && table.Drain(d.Host) != nil
+		if isExpectedDrain || ts.batch.takesCordonBack(ctx, d) {
+			d.By = "" // so that the job neither defers the node nor waits for it
 		}
-		listed, isListed[o.Host] = append(listed, o), true
+		listed = append(listed, d)
+		isListed[d.Host] = true
 	}
-	for _, e := range table.Locks {
-		isOwn := ts.hasIdleLock(table, e.Node) && e.Counts()
+
+	for _, lock := range table.Locks {
+		isOwn := ts.hasIdleLock(table, lock.Node) && lock.Counts()
 		// A skipped worker counts by its cordon. A standalone host has only its lock.
-		isSkippedHost := e.Role == lifecycle.Standalone && !table.Counts(e.Node) && !site.isRetired(ctx, e.Node)
+		isSkippedHost := lock.Role == lifecycle.Standalone && !table.Counts(lock.Node) &&
+			!site.isRetired(ctx, lock.Node)
 		isOut := isOwn || isSkippedHost
-		if isOut && !isListed[e.Node] {
-			listed = append(listed, ts.batch.describeOwnLock(e))
+		if isOut && !isListed[lock.Node] {
+			listed = append(listed, ts.batch.describeOwnLock(lock))
 		}
 	}
 	return listed, nil
@@ -373,24 +395,24 @@ func (ts *turns) mergeWithLockTable(
 
 // takesCordonBack reports whether the job has left the rebuild of a node unfinished, and a forced
 // unlock has kept the node cordoned since. Only a rebuild ends that cordon: see target.endsCordon.
-func (b batch) takesCordonBack(ctx context.Context, o lifecycle.Disruption) bool {
-	isUnlocked := kubenode.IsForcedUnlock(o.By) && slices.Contains(b.spec.Hosts, o.Host)
+func (b batch) takesCordonBack(ctx context.Context, d lifecycle.Disruption) bool {
+	isUnlocked := kubenode.IsForcedUnlock(d.By) && slices.Contains(b.spec.Hosts, d.Host)
 	if !isUnlocked || !b.spec.Op.Rebuilds() || isNil(b.site.Journal) {
 		return false
 	}
 	status, _ := job.New(b.site.Journal).Get(ctx, b.job) // without the journal, the job leaves the node alone
-	runs, _ := b.site.loadRuns(ctx, runsOf(findHost(status.Hosts, o.Host))...)
+	runs, _ := b.site.loadRuns(ctx, runsOf(findHost(status.Hosts, d.Host))...)
 	return runs.hasChangedNode()
 }
 
 // expectsDrainedNodes reports whether the request repeats a drain, or names only drained nodes.
-// Other jobs skip a drained node, because somebody may be working on it.
+// Other jobs skip a drained node, because an operator may be working on it.
 func (b batch) expectsDrainedNodes(table disruption.Table, unavailable []lifecycle.Disruption) bool {
 	if b.timer != nil {
 		return false
 	}
 	isUndrained := func(host string) bool {
-		isUnavailable := slices.ContainsFunc(unavailable, func(o lifecycle.Disruption) bool { return o.Host == host })
+		isUnavailable := slices.ContainsFunc(unavailable, func(d lifecycle.Disruption) bool { return d.Host == host })
 		return !isUnavailable || table.Drain(host) == nil
 	}
 	return b.spec.Op == OpDrain || !slices.ContainsFunc(b.spec.Hosts, isUndrained)
@@ -405,15 +427,17 @@ func (ts *turns) hasIdleLock(table disruption.Table, node string) bool {
 
 // describeOwnLock describes the lock on one of the job's nodes. It sets By if the job has to wait
 // for the node instead of repairing it.
-func (b batch) describeOwnLock(e disruption.Lock) lifecycle.Disruption {
-	o := lifecycle.Disruption{Host: e.Node, Reason: "left out of service by job " + e.Job}
-	if e.Job == b.job {
-		return o
+func (b batch) describeOwnLock(lock disruption.Lock) lifecycle.Disruption {
+	d := lifecycle.Disruption{Host: lock.Node, Reason: "left out of service by job " + lock.Job}
+	if lock.Job == b.job {
+		return d
 	}
-	isPartiallyRebuilt := e.Rebuilds && e.Stage == disruption.Changed
+
+	isPartiallyRebuilt := lock.Rebuilds && lock.Stage == disruption.Changed
 	needsOtherOp := isPartiallyRebuilt && !b.spec.Op.Rebuilds()
-	if e.MayRunAction() || needsOtherOp {
-		o.By, o.Reason = "job "+e.Job, "left unfinished"
+	if lock.MayRunAction() || needsOtherOp {
+		d.By = "job " + lock.Job
+		d.Reason = "left unfinished"
 	}
-	return o
+	return d
 }

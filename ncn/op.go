@@ -91,7 +91,7 @@ func (o Op) UsesField(field string) bool {
 	case "consent":
 		return o.UsesField("waive")
 	case "waive":
-		return len(o.phases())+len(o.CheckStages()) > 0
+		return len(o.phases()) > 0 || len(o.CheckStages()) > 0
 	}
 	return slices.Contains(strings.Fields("op hosts role policy "+o.row().fields), field)
 }

@@ -256,8 +256,8 @@ func PowerCycle(ctx context.Context, h Host, opts ...Option) error {
 
 // runOp runs an operation on the node, as a job.
 func (h Host) runOp(ctx context.Context, op Op, opts []Option) error {
-	o, err := newRequest(op, []string{h.Name}, opts)
-	if err := cmp.Or(h.checkSiteUsable(), err, o.spec.Check()); err != nil {
+	req, err := newRequest(op, []string{h.Name}, opts)
+	if err := cmp.Or(h.checkSiteUsable(), err, req.spec.Check()); err != nil {
 		return wrapRefusal(err, h.Name)
 	}
 
@@ -265,14 +265,14 @@ func (h Host) runOp(ctx context.Context, op Op, opts []Option) error {
 	if err == nil {
 		err = h.site.CheckNotLocal(op, node.Name) // the job would stay open for another owner
 	}
-	jobs := h.site.newJobService(o.report)
-	if err != nil && !o.mayHaveJob(ctx, jobs) { // a retry gets the response of its job
+	jobs := h.site.newJobService(req.report)
+	if err != nil && !req.mayHaveJob(ctx, jobs) { // a retry gets the response of its job
 		return wrapRefusal(err, h.Name)
 	}
 
-	err = h.site.runRequest(ctx, jobs, o)
-	if err == nil && o.id != nil {
-		err = checkNotSkipped(ctx, jobs, *o.id)
+	err = h.site.runRequest(ctx, jobs, req)
+	if err == nil && req.id != nil {
+		err = checkNotSkipped(ctx, jobs, *req.id)
 	}
 	err = errorOfFailedHost(ctx, jobs, err)
 	if op == OpRollback {
@@ -304,21 +304,21 @@ func checkNotSkipped(ctx context.Context, jobs *job.Service, id string) error {
 }
 
 // runRequest runs the job of a single-node operation.
-func (s *Site) runRequest(ctx context.Context, jobs *job.Service, o options) error {
-	switch op := o.spec.Op; {
-	case o.id != nil:
+func (s *Site) runRequest(ctx context.Context, jobs *job.Service, req options) error {
+	switch op := req.spec.Op; {
+	case req.id != nil:
 		if err := s.requireTransports(viaJournal); err != nil {
 			return wrapRefusal(fmt.Errorf("WithID needs a journal: %w", err), "")
 		}
-		return jobs.Run(ctx, o.spec, job.WithID(*o.id))
+		return jobs.Run(ctx, req.spec, job.WithID(*req.id))
 	case op.Erases() && isNil(s.Journal):
-		return runWithoutRetry(ctx, jobs, o.spec, s.newRunID())
+		return runWithoutRetry(ctx, jobs, req.spec, s.newRunID())
 	case op == OpValidate: // an equal job would have older results
-		return runWithoutRetry(ctx, jobs, o.spec, s.newRunID())
-	case len(o.report) > 0 && !op.Erases(): // an equal job would report to another caller
-		return runWithoutRetry(ctx, jobs, o.spec, s.newRunID())
+		return runWithoutRetry(ctx, jobs, req.spec, s.newRunID())
+	case len(req.report) > 0 && !op.Erases(): // an equal job would report to another caller
+		return runWithoutRetry(ctx, jobs, req.spec, s.newRunID())
 	}
-	return jobs.Run(ctx, o.spec)
+	return jobs.Run(ctx, req.spec)
 }
 
 // runWithoutRetry runs a job that no later call can continue. Once the job has changed a node,
@@ -356,7 +356,9 @@ func errorOfFailedHost(ctx context.Context, jobs *job.Service, err error) error 
 	if run, ok := errors.AsType[*lifecycle.StateError](cause.Err); ok {
 		cause.State, cause.Err = run.State, run.Err
 	}
-	if cause.State == lifecycle.StateRefused || cause.State == lifecycle.StateFailed { // of the last attempt only
+
+	// These states describe only the last attempt. An earlier one may have changed the node.
+	if cause.State == lifecycle.StateRefused || cause.State == lifecycle.StateFailed {
 		status, getErr := jobs.Get(ctx, ended.Run)
 		if getErr != nil || status.MayHaveChanged || ended.State == lifecycle.StateCanceled {
 			cause.State = ended.State
@@ -384,10 +386,10 @@ func Upgrade(ctx context.Context, site *Site, hosts []string, opts ...Option) er
 	if err := site.checkUsable(); err != nil {
 		return wrapRefusal(err, "")
 	}
-	o, err := newRequest(OpUpgrade, hosts, opts)
+	req, err := newRequest(OpUpgrade, hosts, opts)
 	if err != nil {
 		return wrapRefusal(err, "")
 	}
-	o.spec.Role = cmp.Or(o.spec.Role, AnyRole)
-	return lifecycle.Wrap(site.runRequest(ctx, site.newJobService(o.report), o), "")
+	req.spec.Role = cmp.Or(req.spec.Role, AnyRole)
+	return lifecycle.Wrap(site.runRequest(ctx, site.newJobService(req.report), req), "")
 }

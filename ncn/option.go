@@ -44,6 +44,7 @@ func newOptions(opts []Option) (all options, err error) {
 			return all, lifecycle.Invalid.Errorf("%T is not an option; pass a role, a Spec or an ncn option", o)
 		}
 	}
+
 	for _, spec := range specs { // These come last, so that no option modifies the caller's maps and slices.
 		if err := all.addFields(spec); err != nil {
 			return all, err
@@ -55,10 +56,9 @@ func newOptions(opts []Option) (all options, err error) {
 // addFields copies the fields that spec has set.
 func (o *options) addFields(spec Spec) error {
 	if spec.Op != "" || len(spec.Hosts) > 0 {
-		return lifecycle.Invalid.Errorf(
-			"a Spec that is passed as an option must not set Op or Hosts",
-		)
+		return lifecycle.Invalid.Errorf("a Spec that is passed as an option must not set Op or Hosts")
 	}
+
 	from, to := reflect.ValueOf(spec), reflect.ValueOf(&o.spec).Elem()
 	for i := range from.NumField() {
 		if !isFieldSet(from.Field(i)) {
@@ -81,6 +81,7 @@ func newRequest(op Op, hosts []string, opts []Option) (options, error) {
 	if len(o.report) > 0 && !op.UsesField("validate") {
 		return o, lifecycle.Invalid.Errorf("the operation %s runs no tests; remove the option WithReport", op)
 	}
+
 	o.spec.Op = op
 	o.spec.Hosts = hosts
 	if c, ok := o.spec.Consent[onlyHost]; ok && len(hosts) == 1 && len(o.spec.Consent) == 1 {
@@ -94,11 +95,15 @@ func newRequest(op Op, hosts []string, opts []Option) (options, error) {
 func newLimitedSpec(opts []Option, fields string, unset func(*Spec)) (Spec, error) {
 	o, err := newOptions(opts)
 	spec := o.spec
-	unset(&o.spec)
-	if err == nil && !reflect.ValueOf(o).IsZero() {
-		err = lifecycle.Invalid.Errorf("this call takes only %s; remove the other options", fields)
+	if err != nil {
+		return spec, err
 	}
-	return spec, err
+
+	unset(&o.spec)
+	if !reflect.ValueOf(o).IsZero() {
+		return spec, lifecycle.Invalid.Errorf("this call takes only %s; remove the other options", fields)
+	}
+	return spec, nil
 }
 
 // Image sets the image that the node boots. Default: the image that it is set to boot, or the one

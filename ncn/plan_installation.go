@@ -15,10 +15,12 @@ func (p *planner) checkHasWayToJoin() error {
 		return nil
 	}
 
-	op, joinsLater := f.JobOp, p.spec.Op == OpWipe
+	op := f.JobOp
+	joinsLater := p.spec.Op == OpWipe
 	if joinsLater {
 		op = OpPostRebuildKube
 	}
+
 	advice := "add an action of the phase join for this role and operation, or declare that the system joins by itself"
 	for _, a := range p.site.allActions() {
 		if a.Phase != Join || !a.scope().fitsOp(op) || !a.scope().selected().fitsRole(f.Node.Role) {
@@ -45,13 +47,16 @@ func (p *planner) checkHasWayToJoin() error {
 // checkUpgradeHasImage returns an error if an upgrade that names no image would erase an intact
 // node, unless the node's boot parameters have a new one.
 func (p *planner) checkUpgradeHasImage() error {
-	f, o, id := p.facts, p.outline(), p.inspected
-	if f.JobOp != OpUpgrade || p.spec.Image != nil || !o.Erases || f.State.isBroken() || p.earlier.hasChangedNode() {
+	f := p.facts
+	outline := p.outline()
+	id := p.inspected
+	if f.JobOp != OpUpgrade || p.spec.Image != nil || !outline.Erases || f.State.isBroken() || p.earlier.hasChangedNode() {
 		return nil
 	}
+
 	runsNewKernelOnOldSystem := id.Mark.Image != "" && id.Mark.Image != id.Booted.Image.String()
-	changesImage := o.To != o.From || runsNewKernelOnOldSystem
-	if o.To.Path != "" && o.From.Path != "" && changesImage {
+	changesImage := outline.To != outline.From || runsNewKernelOnOldSystem
+	if outline.To.Path != "" && outline.From.Path != "" && changesImage {
 		return nil
 	}
 	return lifecycle.Precondition.Errorf("the upgrade has no image, and the boot parameters show no new one; " +
@@ -61,9 +66,10 @@ func (p *planner) checkUpgradeHasImage() error {
 // checkInstallerFitsNode returns an error if the site cannot erase the node in the way that the
 // spec requires. It does no I/O.
 func (p *planner) checkInstallerFitsNode() error {
-	f, s := p.facts, p.site
+	f := p.facts
+	s := p.site
 	refuse := lifecycle.Invalid.Errorf
-	asks := s.installerAsks()
+	requiresAdmission := s.requiresAdmission()
 	isMissingEtcdPeers := p.spec.Op == OpPrepareEtcd && f.Node.Role == lifecycle.Master && s.Platform.EtcdPeers == nil
 
 	switch {
@@ -74,9 +80,9 @@ func (p *planner) checkInstallerFitsNode() error {
 		return nil
 	case f.Node.Transient:
 		return errTransientNode()
-	case f.InstallerAsks != asks:
+	case f.RequiresAdmission != requiresAdmission:
 		return refuse("the run was planned for another kind of installer; use the site that started it")
-	case len(p.spec.consent().Disks) > 0 && !asks:
+	case len(p.spec.consent().Disks) > 0 && !requiresAdmission:
 		return refuse("the site's installer cannot be told which disks to erase; omit disks")
 	case !f.InstallerErases:
 		return nil
@@ -87,7 +93,7 @@ func (p *planner) checkInstallerFitsNode() error {
 			"which also returns a drained node to service")
 	case f.Node.Role == lifecycle.Storage:
 		return refuse("a storage node is rebuilt only with Disks in its layout; use the platform of its cluster")
-	case f.Node.BMC == "" && !f.NoBMC && asks:
+	case f.Node.BMC == "" && !f.NoBMC && requiresAdmission:
 		err := refuse("the node has no BMC; add its address to the inventory, or, if the nodes try the network " +
 			"first, set Site.NetworkFirst")
 		return lifecycle.WrapOption(err, "Site.NetworkFirst")

@@ -79,6 +79,7 @@ func (s *Site) NodeStates(ctx context.Context, hosts ...string) ([]NodeState, er
 	if err != nil {
 		return nil, lifecycle.Wrap(err, "")
 	}
+
 	var nodes []lifecycle.Node
 	if len(hosts) == 0 {
 		nodes, err = s.Inventory.Nodes(ctx)
@@ -115,9 +116,11 @@ func (s *Site) hasLeftPeers(ctx context.Context, node lifecycle.Node) bool {
 		isUp, err := s.isUpInCluster(ctx, node)
 		return err == nil && !isUp
 	}
+
 	if node.Role != lifecycle.Master || isNil(s.Etcd) || s.ExternalEtcd {
 		return false
 	}
+
 	var members []etcd.Member
 	err := callWithTimeout(ctx, func(ctx context.Context) (err error) {
 		members, err = s.Etcd.Members(ctx)
@@ -178,14 +181,14 @@ func (v clusterView) describe(o *nodeObservation) {
 		state.Lock = &lock
 		o.isAbandoned = lock.isIdle() || disruption.SeemsDead(lock.Heartbeat)
 	}
-	if e := v.table.Lock(state.Node); e != nil {
-		for _, d := range e.Pending {
-			if d.Succeeded && d.IsDueOn(o.id.Boot) {
-				state.Lock.Actions = append(slices.Clip(state.Lock.Actions), d.Name)
+	if lock := v.table.Lock(state.Node); lock != nil {
+		for _, item := range lock.Pending {
+			if item.Succeeded && item.IsDueOn(o.id.Boot) {
+				state.Lock.Actions = append(slices.Clip(state.Lock.Actions), item.Name)
 			}
 		}
-		o.isInRebuild = e.Rebuilds
-		o.returnedActions = disruptionFacts{Lock: e}.pendingReturnedActions()
+		o.isInRebuild = lock.Rebuilds
+		o.returnedActions = disruptionFacts{Lock: lock}.pendingReturnedActions()
 	}
 
 	known, isKnown := v.nodes[state.Node]
@@ -194,7 +197,8 @@ func (v clusterView) describe(o *nodeObservation) {
 	case v.nodesErr != nil:
 		o.addError("kubernetes", v.nodesErr)
 	case !isKnown:
-		state.Kubernetes, o.isMissing = KubeMissing, true
+		state.Kubernetes = KubeMissing
+		o.isMissing = true
 	default:
 		o.setKubeState(known)
 		o.isMissing = known.BootID == ""
@@ -210,7 +214,8 @@ func (o *nodeObservation) setKubeState(n kube.Node) {
 
 	switch isReady, reason := n.Ready(); {
 	case !isReady:
-		o.state.Kubernetes, o.state.NotReadyReason = KubeNotReady, reason
+		o.state.Kubernetes = KubeNotReady
+		o.state.NotReadyReason = reason
 	case n.Unschedulable:
 		o.state.Kubernetes = KubeCordoned
 	case isOut:
@@ -247,7 +252,8 @@ func (o nodeObservation) listDisruptionProblems() []Problem {
 	if o.isAbandoned {
 		needsItsJob := func(action string) bool { return indexByName(o.returnedActions, action) < 0 }
 		if i := slices.IndexFunc(lock.Actions, needsItsJob); i >= 0 {
-			p.Job, p.Action = lock.Job, lock.Actions[i]
+			p.Job = lock.Job
+			p.Action = lock.Actions[i]
 		}
 	}
 	return []Problem{p}
@@ -318,11 +324,11 @@ func (s *Site) observeNode(ctx context.Context, node lifecycle.Node, checkStore 
 		return err
 	})
 	query("journal", s.requireTransports(viaJournal) == nil, func(ctx context.Context) error {
-		heads, err := s.Journal.Find(ctx, journal.Query{Target: node.Name})
-		if i := slices.IndexFunc(heads, func(h journal.RunSummary) bool {
-			return !h.ReadOnly && opOfKind(h.Kind) != ""
-		}); i >= 0 {
-			o.state.LastRun, o.state.LastRunState = heads[i].Run, heads[i].State
+		runs, err := s.Journal.Find(ctx, journal.Query{Target: node.Name})
+		lockedNode := func(run journal.RunSummary) bool { return !run.ReadOnly && opOfKind(run.Kind) != "" }
+		if i := slices.IndexFunc(runs, lockedNode); i >= 0 {
+			o.state.LastRun = runs[i].Run
+			o.state.LastRunState = runs[i].State
 		}
 		return err
 	})
@@ -333,13 +339,21 @@ func (s *Site) observeNode(ctx context.Context, node lifecycle.Node, checkStore 
 }
 
 func (o *nodeObservation) adopt(seen observation) {
-	now, state := seen.state(), &o.state
-	state.Reachability, state.System, state.Armed = now.Reachability, now.System, now.Armed
+	probed := seen.state()
+	state := &o.state
+	state.Reachability = probed.Reachability
+	state.System = probed.System
+	state.Armed = probed.Armed
 	state.Power = seen.power
-	state.RunningImage, state.NextImage = seen.id.Booted.Image.String(), seen.next.Image.String()
-	o.id, o.files, o.resetsSystem = seen.id, seen.filesOrOnNode(), seen.next.ResetsSystem
+	state.RunningImage = seen.id.Booted.Image.String()
+	state.NextImage = seen.next.Image.String()
+
+	o.id = seen.id
+	o.files = seen.filesOrOnNode()
+	o.resetsSystem = seen.next.ResetsSystem
+
 	errs := map[string]error{"power": seen.powerErr, "installer": seen.installerErr, "backups": seen.storeErr}
-	if !now.isOff() {
+	if !probed.isOff() {
 		errs["node"] = seen.nodeErr
 	}
 	for source, err := range errs {
@@ -386,27 +400,33 @@ func (s *Site) canContinueOnHost(ctx context.Context, id, host string) bool {
 	return err == nil && status.State != lifecycle.StateDone && slices.ContainsFunc(status.Hosts, isPending)
 }
 
+// listProblems returns the node's problems, in the order in which to repair them.
 func (o nodeObservation) listProblems() []Problem {
-	isReachable, isStorage := o.state.Reachability == NodeReachable, o.state.Role == lifecycle.Storage
+	if problems := o.listProblemsOfErasedNode(); problems != nil {
+		return problems
+	}
+	return o.listProblemsOfInstalledNode()
+}
+
+// listProblemsOfErasedNode returns nil unless the node's disks are, or may be, erased.
+func (o nodeObservation) listProblemsOfErasedNode() []Problem {
+	isReachable := o.state.Reachability == NodeReachable
 	rebuild := Problem{Repair: OpRebuild, Unreachable: !isReachable}
 	if !o.files.OnNode {
 		rebuild.Backup = o.files.Source
 	}
+
 	wasContacted := o.state.Errors["node"] != "" || o.state.Power == power.Off
 	isUnderCordonOfRebuild := o.isMissing || slices.Contains(o.files.Last.Runs, o.state.CordonedBy)
 	isNotReturned := o.permit.Stage != permit.Spent || isUnderCordonOfRebuild
 	isPartiallyRebuilt := o.permit.MayHaveErased(o.id) && isNotReturned
-	bootInstalls := isStorage || o.state.Armed
+	bootInstalls := o.state.Role == lifecycle.Storage || o.state.Armed
 
 	isWiped := o.state.System == SystemWiped
 	switch {
 	case isWiped && bootInstalls:
-		return []Problem{
-			{
-				Description: "its disks are erased, and its next boot installs it", Repair: OpReboot,
-				Backup: o.files.Source,
-			},
-		}
+		const description = "its disks are erased, and its next boot installs it"
+		return []Problem{{Description: description, Repair: OpReboot, Backup: o.files.Source}}
 	case isWiped:
 		rebuild.Description = "its disks are erased, and it is not armed for an installation"
 		return []Problem{rebuild}
@@ -420,6 +440,12 @@ func (o nodeObservation) listProblems() []Problem {
 		}
 		return []Problem{rebuild}
 	}
+	return nil
+}
+
+func (o nodeObservation) listProblemsOfInstalledNode() []Problem {
+	isReachable := o.state.Reachability == NodeReachable
+	isStorage := o.state.Role == lifecycle.Storage
 
 	var all []Problem
 	add := func(holds bool, what string, repair Op) {
@@ -433,13 +459,11 @@ func (o nodeObservation) listProblems() []Problem {
 			Description: "it was installed, and its files are not restored", Repair: OpRestore, Backup: o.files.Source,
 		})
 	}
+
 	isUnfinished := isReachable && o.files.IsRebuildUnfinished()
 	add(o.resetsSystem, "its next boot empties its file systems", OpDisarm)
-	add(
-		isStorage && isReachable && o.id.Ceph == "" && len(o.files.Backups) > 0,
-		"Ceph is not running on it",
-		OpPostRebuild,
-	)
+	isMissingCeph := isStorage && isReachable && o.id.Ceph == "" && len(o.files.Backups) > 0
+	add(isMissingCeph, "Ceph is not running on it", OpPostRebuild)
 	add(isStorage && isUnfinished && o.id.Ceph != "", "its rebuild is not finished", OpPostRebuild)
 	add(!isStorage && isUnfinished, "its return to Kubernetes is not finished", OpPostRebuildKube)
 	hasHadRun := o.state.LastRun != "" || o.isAbandoned
@@ -447,6 +471,7 @@ func (o nodeObservation) listProblems() []Problem {
 	if !isUnfinished || o.isUnrecorded {
 		all = append(all, o.listDisruptionProblems()...)
 	}
+
 	for i, p := range all {
 		if p.Job == "" && p.Repair != OpDisarm {
 			all[i].Job = o.lateForJob

@@ -20,6 +20,7 @@ func (p *planner) planProbe(ctx context.Context, draft *runbook) error {
 	if !draft.returns || needsNoProbe {
 		f.PlatformChecks = slices.DeleteFunc(f.PlatformChecks, func(c selected) bool { return isNewPods(c.Use) })
 	}
+
 	if p.spec.Waive.hasWaiver(checkNewPods) || !f.Node.Role.InKubernetes() {
 		return nil
 	}

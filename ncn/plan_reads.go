@@ -22,7 +22,10 @@ import (
 // or the backups changes the result, so do not keep it across those reads.
 func (p *planner) target() target {
 	t := p.newTarget()
-	t.id, t.files, t.permit, t.earlier = p.inspected, p.files, p.permit, p.earlier
+	t.id = p.inspected
+	t.files = p.files
+	t.permit = p.permit
+	t.earlier = p.earlier
 	return t
 }
 
@@ -73,7 +76,7 @@ func (p *planner) inheritServiceBaseline() {
 func (p *planner) readForOp(ctx context.Context) (err error) {
 	f := &p.facts
 	switch op := p.spec.Op; {
-	case f.NotNeeded:
+	case f.NotNeeded: // nothing to read
 	case f.UpToDate:
 		f.Override, err = p.target().findUnrestoredOverride(ctx, f.ReplacesRun)
 		if err != nil {
@@ -110,7 +113,7 @@ func (p *planner) readForOp(ctx context.Context) (err error) {
 			return err
 		}
 		return f.Kube.CheckMayUncordon()
-	case op == OpUnlock && p.spec.Force != "":
+	case op == OpUnlock && p.spec.Force != "": // A forced unlock checks nothing.
 	case op.has(returnsToService) || op.has(takesOut):
 		f.Kube, err = p.target().readKube(ctx)
 	}
@@ -168,7 +171,8 @@ func (p *planner) readForInstalling(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	f.Selection, p.open.Disks = disks.Selection, disks.question
+	f.Selection = disks.Selection
+	p.open.Disks = disks.question
 	f.Override, err = p.target().readOverride(ctx, power.PXE)
 	if err != nil {
 		return err
@@ -201,6 +205,7 @@ func (p *planner) readForWipe(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+
 	consent, err := p.readConsentToErase(ctx)
 	if err != nil {
 		return err
@@ -311,7 +316,8 @@ func (p *planner) readForFinishing(ctx context.Context) error {
 
 // readForRestart reads the facts for reboots, maintenance and power operations.
 func (p *planner) readForRestart(ctx context.Context) (err error) {
-	f, op := &p.facts, p.spec.Op
+	f := &p.facts
+	op := p.spec.Op
 	switch {
 	case !op.servicesNode() || !f.Node.Role.InKubernetes():
 	case op != OpReboot || f.drainsForReboot():
@@ -354,6 +360,7 @@ func (p *planner) readForNetworkBoot(ctx context.Context) (err error) {
 			return err
 		}
 	}
+
 	f.NextBoot, err = p.target().readNextBoot(ctx)
 	if err != nil {
 		return err
@@ -378,7 +385,7 @@ func (p *planner) readForNetworkBoot(ctx context.Context) (err error) {
 	}
 
 	switch {
-	case f.OwnBoot && !f.State.Armed && !f.State.isWiped(): // The run sets no override.
+	case f.UsesOwnBootOrder && !f.State.Armed && !f.State.isWiped(): // The run sets no override.
 	case f.Finishes:
 		f.Override, err = p.target().findUnrestoredOverride(ctx, f.ReplacesRun)
 	default:
@@ -446,9 +453,9 @@ func (p *planner) readForBackup(ctx context.Context) (err error) {
 	}
 
 	var scope unsaved.Scope
-	if ofSite := p.site.newScanScope(); !ofSite.SkipsEverything() {
+	if siteScope := p.site.newScanScope(); !siteScope.SkipsEverything() {
 		volumes := p.target().tryFindVolumes(ctx, p.facts.Kube)
-		scope = ofSite
+		scope = siteScope
 		scope.Covered = p.evidence().listCoveredPaths(p.facts.Record.Paths, volumes)
 	}
 	p.facts.Record.Unsaved.Scope = scope
@@ -463,6 +470,7 @@ func (p *planner) readForRestore(ctx context.Context) error {
 	if err := p.readHostServices(ctx); err != nil {
 		return err
 	}
+
 	if err := p.selectBackupToRestore(ctx); err != nil {
 		return err
 	}
@@ -472,6 +480,7 @@ func (p *planner) readForRestore(ctx context.Context) error {
 	if err := p.readInconsistentCopies(ctx); err != nil {
 		return err
 	}
+
 	if p.site.Kube != nil && len(p.files.Last.Paths) > 0 { // A restore also works without Kubernetes.
 		f.Kube.Labels = p.files.Last.Kube.Labels
 		if err := p.readUnrestoredVolumes(ctx); err != nil {
@@ -516,6 +525,7 @@ func (p *planner) readForRejoin(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+
 	f.NewNode = f.Kube.IsLost || f.Kube.UID == ""
 	f.Joins = f.NewNode || p.files.IsRebuildUnfinished()
 	if f.Joins {
@@ -523,6 +533,7 @@ func (p *planner) readForRejoin(ctx context.Context) (err error) {
 	}
 	f.Kube.UID = "" // This plan does not delete the Node.
 	f.Note = p.files.Last.Note
+
 	if err := p.readHostServices(ctx); err != nil {
 		return err
 	}

@@ -66,8 +66,12 @@ func (p *planner) newBackupPlanner() backupPlanner {
 
 func (p *planner) setBackupPlan(plan backupPlan) {
 	f := &p.facts
-	f.Backup, f.Newest, f.Record = plan.prefix, plan.newest, plan.record
-	f.Source, f.SourceIsChosen, f.NeedsRestore = plan.source, plan.isChosen, plan.needsRestore
+	f.Backup = plan.prefix
+	f.Newest = plan.newest
+	f.Record = plan.record
+	f.Source = plan.source
+	f.SourceIsChosen = plan.isChosen
+	f.NeedsRestore = plan.needsRestore
 	p.files = plan.files
 	if plan.question != nil {
 		p.open.Backup = plan.question
@@ -89,10 +93,12 @@ func (p *planner) selectBackupToRestore(ctx context.Context) error {
 // readPodFiles adds the static pods to the record of the plan's backup. An unreachable node keeps
 // those of its last backup.
 func (p *planner) readPodFiles(ctx context.Context) error {
-	f, t := &p.facts, p.target()
+	f := &p.facts
+	t := p.target()
 	if !p.site.keepsPodFiles(f.Node) || f.rebuildsUnreachable() || f.Finishes {
 		return nil
 	}
+
 	earlier, err := t.readEarlierPodFiles(ctx)
 	if err != nil {
 		return err
@@ -104,7 +110,8 @@ func (p *planner) readPodFiles(ctx context.Context) error {
 // readUnsavedFiles scans a node that the plan erases. For an unreachable node, it uses the scan
 // result in the last backup.
 func (p *planner) readUnsavedFiles(ctx context.Context) error {
-	f, t := &p.facts, p.target()
+	f := &p.facts
+	t := p.target()
 	if !t.isReachable() {
 		f.Record.Unsaved = t.recordedScan(ctx, f.Lock != nil && f.Lock.Rebuilds)
 	}
@@ -135,11 +142,13 @@ func (p *planner) readUnsavedFiles(ctx context.Context) error {
 // readUnrestoredVolumes stores the volumes that are only in the backup of a partially rebuilt node,
 // if an operator has chosen other files for that node.
 func (p *planner) readUnrestoredVolumes(ctx context.Context) (err error) {
-	f, t := &p.facts, p.target()
+	f := &p.facts
+	t := p.target()
 	hasOtherFiles := f.SourceIsChosen && f.Source != t.files.Source
 	if !hasOtherFiles || !t.isReachable() || t.files.OnNode || f.Node.Role == lifecycle.Storage {
 		return nil
 	}
+
 	p.unrestored, err = t.findUnrestoredVolumes(ctx, f.Kube.Labels, t.plannedBackup(f.recoveryFacts))
 	p.volumes = slices.DeleteFunc(p.volumes, func(v volume.Volume) bool {
 		return slices.ContainsFunc(p.unrestored, func(u volume.Volume) bool { return u.Name == v.Name })
@@ -148,7 +157,8 @@ func (p *planner) readUnrestoredVolumes(ctx context.Context) (err error) {
 }
 
 func (p *planner) readVolumesAwaitingRestore(ctx context.Context) (err error) {
-	f, t := &p.facts, p.target()
+	f := &p.facts
+	t := p.target()
 	p.unrestored, err = t.findVolumesAwaitingRestore(ctx, f.Kube.Labels, t.plannedBackup(f.recoveryFacts))
 	return err
 }
@@ -164,7 +174,8 @@ func (p *planner) readSavedPaths(ctx context.Context) (err error) {
 // readInconsistentCopies stores the directories that the plan restores from a copy that was taken
 // while they were in use.
 func (p *planner) readInconsistentCopies(ctx context.Context) (err error) {
-	f, b := &p.facts, p.newBackup()
+	f := &p.facts
+	b := p.newBackup()
 	if f.Source == f.Backup {
 		return nil
 	}

@@ -21,7 +21,8 @@ func (p *planner) readConsentToErase(ctx context.Context) (Consent, error) {
 // readConsent must precede the reads that depend on consent. A missing decision does not stop those
 // reads, so that a single refusal can list all decisions.
 func (p *planner) readConsent(ctx context.Context) (err error) {
-	f, t := &p.facts, p.target()
+	f := &p.facts
+	t := p.target()
 	needsConsent := t.needsUnreachableConsent(ctx)
 	usesConsent := f.rebuildsUnreachable() && p.spec.consent().Unreachable
 	isIntactUntilBoot := f.InstallerErases && !f.Finishes
@@ -42,7 +43,8 @@ func (p *planner) readConsent(ctx context.Context) (err error) {
 	p.spec.setConsent(verdict.holds)
 	p.open.Expired = append(p.open.Expired, verdict.expired...)
 	if needsConsent && !verdict.holds.Unreachable {
-		p.open.Unreachable, p.open.Err = t.newUnreachableQuestion(), p.loginErr
+		p.open.Unreachable = t.newUnreachableQuestion()
+		p.open.Err = p.loginErr
 	}
 
 	switch {

@@ -59,7 +59,8 @@ func (p *planner) tryReadPermit(ctx context.Context, isRelevant func() bool) boo
 	if err := callWithTimeout(ctx, p.readPermit); err == nil && isRelevant() {
 		return true
 	}
-	p.permit, p.facts.Permits = permit.State{}, nil
+	p.permit = permit.State{}
+	p.facts.Permits = nil
 	return false
 }
 
@@ -76,8 +77,8 @@ func (p *planner) planPermit(ctx context.Context) (err error) {
 // readState stores the node's state. It returns an error if the operation does not accept that
 // state.
 func (p *planner) readState(ctx context.Context) error {
-	demand, queried := planProbe(p.spec, p.facts)
-	if demand == notAsked {
+	demand, queried := chooseProbeSources(p.spec, p.facts)
+	if demand == notProbed {
 		return nil
 	}
 	if queried&fromStore != 0 {
@@ -92,7 +93,8 @@ func (p *planner) readState(ctx context.Context) error {
 		return seen.nodeErr
 	}
 	if demand == anyState {
-		p.facts.State, p.facts.SeenBoot = seen.state(), seen.id.Boot
+		p.facts.State = seen.state()
+		p.facts.SeenBoot = seen.id.Boot
 		return ctx.Err()
 	}
 
@@ -109,12 +111,18 @@ func (p *planner) readState(ctx context.Context) error {
 
 // setObservation binds the plan to the machine and the boot that responded.
 func (p *planner) setObservation(seen observation) {
-	f, id := &p.facts, seen.id
+	f := &p.facts
+	id := seen.id
 	f.State = seen.state()
-	f.UUID, f.Boot, f.Installed = id.UUID, id.Boot, id.Installed
-	f.RunningImage, f.RunningSystem = ImageRef(id.Booted.Image), id.Booted.System
+	f.UUID = id.UUID
+	f.Boot = id.Boot
+	f.Installed = id.Installed
+	f.RunningImage = ImageRef(id.Booted.Image)
+	f.RunningSystem = id.Booted.System
 	f.FromDisk = f.State.isReachable() && !id.Booted.FromNetwork
-	p.inspected, p.loginErr = id, seen.nodeErr
+
+	p.inspected = id
+	p.loginErr = seen.nodeErr
 	p.files = seen.filesOrOnNode()
 }
 
@@ -140,6 +148,7 @@ func (p *planner) probeNode(ctx context.Context) (err error) {
 	if p.loginErr != nil && !lifecycle.KindOf(p.loginErr).Temporary() {
 		return p.loginErr
 	}
+
 	if !p.spec.Op.Erases() {
 		return nil
 	}
@@ -158,7 +167,7 @@ func (p *planner) tryReadKubeAndNote(ctx context.Context) (err error) {
 		return err
 	}
 	if p.facts.Kube.WasRead {
-		_ = callWithTimeout(ctx, p.readNote)
+		_ = callWithTimeout(ctx, p.readNote) // On failure, the record keeps its earlier note.
 	}
 	return ctx.Err()
 }
@@ -170,11 +179,13 @@ func (p *planner) readNote(ctx context.Context) (err error) {
 	if p.site.Platform.Note == nil {
 		return nil
 	}
+
 	f.Note = nil
 	isDead := f.rebuildsUnreachable() && f.InstallerErases
 	if isDead || f.Kube.IsLost || p.files.IsRebuildUnfinished() || p.inspected.Wiped != "" {
 		f.Note = p.files.Last.Note
 	}
+
 	f.Note, err = p.site.Platform.Note(ctx, p.newTask(selected{}))
 	p.hasReadNote = err == nil
 	return err

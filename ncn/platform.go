@@ -143,6 +143,7 @@ func (s *Site) layoutOf(node lifecycle.Node) Layout {
 	if s.Platform.Layout != nil && node.Role != lifecycle.Standalone {
 		return s.Platform.Layout(node)
 	}
+
 	cephLinks := []backup.Option{backup.AllowLinksTo("/dev", "/etc/ceph", "/var/lib/ceph")}
 	switch node.Role {
 	case lifecycle.Master, lifecycle.Worker, lifecycle.Standalone:
@@ -171,7 +172,9 @@ func (s *Site) checkPlatformFitsSpec(spec Spec) error {
 	if err := unsaved.CheckPatterns(s.DisposablePaths); err != nil && spec.Op.has(usesStore) {
 		return err
 	}
-	hasPlatformField := spec.Configuration+spec.StorageConfiguration+spec.Docs != "" || len(spec.GlobalData) > 0
+
+	hasConfiguration := spec.Configuration != "" || spec.StorageConfiguration != ""
+	hasPlatformField := hasConfiguration || spec.Docs != "" || len(spec.GlobalData) > 0
 	switch {
 	case spec.Op == OpUpgrade && isNil(s.Installer):
 		return lifecycle.Invalid.Errorf("cannot upgrade: the site has no installer to reinstall nodes; " +
@@ -192,7 +195,8 @@ func (s *Site) checkPlatformFitsSpec(spec Spec) error {
 func (s *Site) allActions() []Action {
 	all := slices.Concat(s.Platform.Actions, s.Actions)
 	for i, a := range all {
-		all[i].Waiver = a.Waiver.orDefault(i >= len(all)-len(s.Actions))
+		isSiteDefined := i >= len(all)-len(s.Actions)
+		all[i].Waiver = a.Waiver.orDefault(isSiteDefined)
 	}
 	return all
 }
@@ -201,7 +205,8 @@ func (s *Site) allActions() []Action {
 func (s *Site) allChecks() []Check {
 	all := slices.Concat(s.builtInChecks(), s.Platform.Checks, s.Checks)
 	for i, c := range all {
-		all[i].Waiver = c.Waiver.orDefault(i >= len(all)-len(s.Checks))
+		isSiteDefined := i >= len(all)-len(s.Checks)
+		all[i].Waiver = c.Waiver.orDefault(isSiteDefined)
 	}
 	return all
 }
@@ -234,6 +239,7 @@ func (s *Site) keepsRunningImage() bool {
 // belong to the cluster, and know nothing about a server next to it.
 func (s *Site) dropPlatformIfStandalone(node lifecycle.Node) {
 	if node.Role == lifecycle.Standalone {
-		s.Platform, s.Installer = Platform{}, nil
+		s.Platform = Platform{}
+		s.Installer = nil
 	}
 }

@@ -16,6 +16,7 @@ func (t target) readHostServices(ctx context.Context) ([]hostservice.Service, er
 	if err := hostservice.CheckDeclared(t.site.BackupServices); err != nil {
 		return nil, err
 	}
+
 	services := hostservice.Declared(t.site.BackupServices)
 	var recorded []hostservice.Service
 	if t.files.IsRebuildUnfinished() {
@@ -37,17 +38,18 @@ func (t target) readHostServices(ctx context.Context) ([]hostservice.Service, er
 	if err != nil {
 		return nil, err
 	}
+
 	saved := t.plannedBackup(recoveryFacts{})
 	var present []hostservice.Service
-	for i, now := range statuses {
+	for i, status := range statuses {
 		switch s := services[i]; {
 		case indexOfService(recorded, s.Unit) >= 0:
-			s.Replaced = now.Replaced
+			s.Replaced = status.Replaced
 			present = append(present, s)
-		case now.HasUnit() || now.HasData || len(now.Replaced) > 0:
+		case status.HasUnit() || status.HasData || len(status.Replaced) > 0:
 			// The paths that are not restored come from the image, with the right owner.
-			now.Owned = slices.DeleteFunc(now.Owned, func(name string) bool { return !saved.Overlaps(name[1:]) })
-			present = append(present, now.Service)
+			status.Owned = slices.DeleteFunc(status.Owned, func(name string) bool { return !saved.Overlaps(name[1:]) })
+			present = append(present, status.Service)
 		}
 	}
 	return present, nil
@@ -81,6 +83,7 @@ func findUnsavedServiceData(e evidence) (all []finding) {
 	if !e.erases() {
 		return nil
 	}
+
 	kept, _ := e.facts.keptMounts()
 	for _, s := range e.facts.Services {
 		mayHaveData := s.HasData || len(s.Running) > 0 // It may write its first file when it stops.

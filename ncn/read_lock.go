@@ -16,7 +16,7 @@ import (
 
 // readLock returns the node's maintenance lock, with its pending actions and checks. need is what
 // the plan must reserve, or "" if it does not use the lock table.
-func (t target) readLock(ctx context.Context, c *requester, need disruption.Need) (found disruptionFacts, err error) {
+func (t target) readLock(ctx context.Context, req *requester, need disruption.Need) (found disruptionFacts, err error) {
 	if need == "" {
 		return found, nil
 	}
@@ -25,10 +25,11 @@ func (t target) readLock(ctx context.Context, c *requester, need disruption.Need
 	attempts := 0
 	err = t.retryRead(ctx, "the lock table", func(within context.Context) error {
 		table, err := disruption.Read(within, t.site.lockStore())
-		found.Lock, found.LockTableUID = table.Lock(t.node.Name), table.UID
+		found.Lock = table.Lock(t.node.Name)
+		found.LockTableUID = table.UID
 		attempts++
 		mayBeBrief := lifecycle.KindOf(err) == lifecycle.Unavailable && attempts < attemptsBeforeRepair
-		found.LockTableUnread = err != nil && !mayBeBrief && c.mayBypassTable(ctx, need, err)
+		found.LockTableUnread = err != nil && !mayBeBrief && req.mayBypassTable(ctx, need, err)
 		if found.LockTableUnread {
 			return nil
 		}
@@ -52,11 +53,14 @@ func (h history) recallLock() *disruption.Lock {
 	if !h.hasChangedNode() {
 		return last.Lock
 	}
+
 	subject := disruption.Subject{
 		Node: last.Node.Name, Role: last.Node.Role, Job: last.Job, Op: string(last.JobOp), Since: last.Planned,
 	}
 	lock := *cmp.Or(last.Lock, &disruption.Lock{Subject: subject, Rebuilds: last.JobOp.Erases()})
-	lock.Stage, lock.NeedsTaint, lock.Unfinished = disruption.Changed, true, "job "+last.Job
+	lock.Stage = disruption.Changed
+	lock.NeedsTaint = true
+	lock.Unfinished = "job " + last.Job
 	return &lock
 }
 
@@ -72,7 +76,7 @@ func (t target) readBootID(ctx context.Context, pending []disruption.PendingItem
 }
 
 func hasItemOfOtherBoot(pending []disruption.PendingItem, bootID string) bool {
-	return slices.ContainsFunc(pending, func(d disruption.PendingItem) bool { return d.Boot != "" && d.Boot != bootID })
+	return slices.ContainsFunc(pending, func(item disruption.PendingItem) bool { return item.Boot != "" && item.Boot != bootID })
 }
 
 // awaitsLaterOperation reports whether the node is between two single-node operations of a rebuild.
@@ -179,6 +183,7 @@ func (t target) checkBackupNotLost(ctx context.Context) error {
 	if lock == nil || lock.OldInstallation == "" || isNil(t.site.Exec) || isNil(t.site.Backups) {
 		return nil
 	}
+
 	id, err := t.machine.Inspect(ctx)
 	if err != nil {
 		return err
@@ -199,6 +204,7 @@ func (t target) checkBackupNotLost(ctx context.Context) error {
 	if state.Last.Source != "" || state.Last.Installation != "" {
 		return nil
 	}
+
 	next, option := "keep the node's files by restoring from \""+CurrentFiles+"\"", "CurrentFiles"
 	if t.node.Role == lifecycle.Storage { // Its files can be kept only while Ceph is running.
 		next, option = "copy the files by hand and unlock the node by force", "OpUnlock"

@@ -98,7 +98,7 @@ func TestReaderListsLosses(t *testing.T) {
 		{"worker without a BMC", with{noBMC}, ""},
 		{"unknown board", with{noBMC, unreachable}, "board"},
 		{"known board", with{noBMC, unreachable, knownBoard}, ""},
-		{"unverified outlet", with{func(f *fixture) { f.facts.Switch.Doubt = "no label" }}, "outlet"},
+		{"unverified outlet", with{func(f *fixture) { f.facts.Switch.ConsentReason = "no label" }}, "outlet"},
 		{"master", with{inRole(Master)}, ""},
 		{"master without a BMC", with{inRole(Master), noBMC}, "restart"},
 		{"master without a BMC, reboot", with{inRole(Master), noBMC, reboots}, ""},
@@ -120,7 +120,7 @@ func TestLossesHaveThePartsThatShowTheirGrowth(t *testing.T) {
 		{Name: "/data", Identity: "second", Disks: []string{"wwn-b"}},
 	}
 	f.facts.OSDs = &ceph.OSDs{All: []int{1, 2}}
-	f.facts.Switch.Doubt, f.facts.Node.BMC = "no label", "pdu/3"
+	f.facts.Switch.ConsentReason, f.facts.Node.BMC = "no label", "pdu/3"
 	f.volumes = []volume.Volume{{Name: "db", UID: "uid", Claim: "shop/db"}}
 
 	parts := map[string][]string{}

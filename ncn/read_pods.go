@@ -20,7 +20,8 @@ import (
 // readEarlierPodFiles returns the static pods in this installation's last backup, or else in the
 // backup that it was restored from.
 func (t target) readEarlierPodFiles(ctx context.Context) (staticpod.Set, error) {
-	last, restored := t.files.Last, t.id.Mark.Source
+	last := t.files.Last
+	restored := t.id.Mark.Source
 	switch {
 	case last.Installation == t.id.Installed:
 		return last.StaticPods, nil
@@ -60,11 +61,11 @@ func (t target) checkPodFilesUnchanged(ctx context.Context, record files.Record)
 	if !t.site.keepsPodFiles(t.node) || t.rebuildsUnreachable() || step.MayHaveActed(ctx, stepid.Wipe) {
 		return nil
 	}
-	now, err := t.findPodFiles(ctx, record.Paths, record.StaticPods)
+	current, err := t.findPodFiles(ctx, record.Paths, record.StaticPods)
 	if err != nil {
 		return err
 	}
-	if name := now.FirstDifference(record.StaticPods); name != "" {
+	if name := current.FirstDifference(record.StaticPods); name != "" {
 		return lifecycle.Precondition.Errorf("the static pods have changed since the plan was made (%s); "+
 			"continue the job for a new backup", name)
 	}

@@ -24,7 +24,10 @@ func (e evidence) findRevertTime() time.Time {
 // hasNewestVolumeData reports whether an unfinished rebuild took the backup after its drain, or has
 // already erased any newer data. The node must also have stayed out of service since.
 func (e evidence) hasNewestVolumeData(source backup.Summary) bool {
-	node, lock, p, runs := e.facts.Kube, e.facts.Lock, e.permit, e.files.Last.Runs
+	node := e.facts.Kube
+	lock := e.facts.Lock
+	p := e.permit
+	runs := e.files.Last.Runs
 	isSchedulable := node.UID != "" && !node.Cordoned && node.CordonOwner == ""
 	if isSchedulable || lock == nil || lock.Unfit { // An unfit node has run pods between two cordons.
 		return false
@@ -44,15 +47,16 @@ func (e evidence) hasNewestVolumeData(source backup.Summary) bool {
 // granted. The lock alone does not show that, because it outlasts a manual uncordon. Neither does
 // an administrator's cordon, which may have been lifted and set again.
 func (e evidence) hasCordonOfPermit() bool {
-	node, then := e.facts.Kube, e.permit.Record
+	node := e.facts.Kube
 	if node.UID == "" { // The rebuild may have stopped while replacing the Node.
 		return e.permit.AwaitsInstallation()
 	}
-	return slices.Contains(then.Runs, node.CordonOwner)
+	return slices.Contains(e.permit.Record.Runs, node.CordonOwner)
 }
 
 func findRevertedVolumes(e evidence) (all []finding) {
-	f, fate := e.facts, e.fateOfVolumes()
+	f := e.facts
+	fate := e.fateOfVolumes()
 	if !f.rebuildsUnreachable() {
 		return nil
 	}

@@ -5,15 +5,15 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// planProbe returns the node states that the plan accepts, and the sources that it may depend on.
-func planProbe(spec Spec, f planFacts) (demand nodeDemand, queried sources) {
+// chooseProbeSources returns the node states that the plan accepts, and the sources that it may depend on.
+func chooseProbeSources(spec Spec, f planFacts) (demand nodeDemand, queried sources) {
 	op := spec.Op
 	demand = op.row().node
 	switch {
 	case f.NotNeeded:
 		return mustBeReachable, 0
 	case op == OpPrepareEtcd && f.Node.Role != lifecycle.Master, spec.Force != "" && demand == anyState:
-		return notAsked, 0
+		return notProbed, 0
 	case spec.skipsGates(): // These operations must work while the cluster is down.
 		return demand, 0
 	case f.UpToDate:

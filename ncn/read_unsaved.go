@@ -33,7 +33,9 @@ func (t target) listRestoredPaths(ctx context.Context, plan recoveryFacts) ([]st
 	if err != nil {
 		return nil, err
 	}
-	older, current := files.Backup{Record: record}, t.plannedBackup(plan)
+
+	older := files.Backup{Record: record}
+	current := t.plannedBackup(plan)
 	return slices.DeleteFunc(slices.Concat(record.Paths, plan.Record.Paths), func(name string) bool {
 		name = path.Join("/", name)
 		return !older.Covers(name) || !current.Covers(name)
@@ -93,7 +95,8 @@ func (e evidence) listCoveredPaths(restored []string, volumes []volume.Volume) [
 // recordedScan returns the part of the scan in an unreachable node's last backup that still
 // applies.
 func (t target) recordedScan(ctx context.Context, isRebuildUnfinished bool) unsaved.Report {
-	p, report := t.permit, t.files.Last.Unsaved
+	p := t.permit
+	report := t.files.Last.Unsaved
 	isNewerThanPermit := report.Backup > p.Record.Prefix // prefixes sort by time
 	if isNewerThanPermit || !p.MayHaveErased(t.id) || t.installer().isRefused(ctx, p.Run) {
 		return report
@@ -116,6 +119,7 @@ func findUnsavedFiles(e evidence) (all []finding) {
 	if report == nil {
 		return nil
 	}
+
 	isDead := e.facts.rebuildsUnreachable()
 	for _, l := range report.Locations {
 		all = append(all, describeLocation(l, isDead))
@@ -151,7 +155,9 @@ func describeLocation(l unsaved.Location, isDead bool) finding {
 	found := finding{subject: l.Path}
 	found.remedy = "move the data to a kept disk, back up the path (for a database, its dumps), " +
 		"declare it disposable, or accept the loss"
-	size, largest := disk.FormatSize(l.Bytes), path.Join(l.Path, l.Largest)
+
+	size := disk.FormatSize(l.Bytes)
+	largest := path.Join(l.Path, l.Largest)
 	switch l.Files {
 	case 0:
 		found.description = l.Path + " may hold files that are not restored"
@@ -160,6 +166,7 @@ func describeLocation(l unsaved.Location, isDead bool) finding {
 	default:
 		found.description = fmt.Sprintf("%d files (%s) are erased, such as %s", l.Files, size, largest)
 	}
+
 	if isDead {
 		found.description += ", according to the last backup"
 		found.remedy = "repair the node, declare the path disposable, or accept the loss"

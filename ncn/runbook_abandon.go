@@ -62,10 +62,12 @@ func (r *runbook) recordIfUnrecovered(ctx context.Context, failure error) error 
 	if failure == nil || r.facts.Lock != nil {
 		return failure
 	}
-	e := r.reservation.firstLock(ctx)
-	e.Stage, e.End = disruption.Returned, disruption.Failed
-	e.Pending = []disruption.PendingItem{{Name: checkWorkloads, Before: string(NextNode), Platform: true}}
-	return joinFailures(failure, r.reservation.requester.hold.Keep(ctx, &e))
+
+	lock := r.reservation.firstLock(ctx)
+	lock.Stage = disruption.Returned
+	lock.End = disruption.Failed
+	lock.Pending = []disruption.PendingItem{{Name: checkWorkloads, Before: string(NextNode), Platform: true}}
+	return joinFailures(failure, r.reservation.requester.hold.Keep(ctx, &lock))
 }
 
 // hasUnrecoveredWorkloads reports whether the wait after an abandoned drain has failed.

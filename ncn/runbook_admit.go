@@ -30,7 +30,7 @@ type orderSteps struct {
 
 // describeArming makes the summary of the "arm" step describe what the next boot does.
 func (o orderSteps) describeArming(arm lifecycle.Step) lifecycle.Step {
-	if !o.site.installerAsks() {
+	if !o.site.requiresAdmission() {
 		arm.Summary += "; the installer chooses which disks to erase"
 		return arm
 	}
@@ -158,7 +158,8 @@ func (o orderSteps) hasFetched(ctx context.Context) (bool, error) {
 
 // waitForFetchStep waits until the node has fetched the boot script of the installer.
 func (o orderSteps) waitForFetchStep(restart *boot.Restart) lifecycle.Step {
-	s, reason := restart.WaitBootScriptFetchStep(), "not fetched since the node was restarted"
+	s := restart.WaitBootScriptFetchStep()
+	reason := "not fetched since the node was restarted"
 	if o.running.NoBMC {
 		s.Summary = "wait until " + o.node.Name + " has fetched its boot script"
 	}
@@ -233,6 +234,7 @@ func (o orderSteps) checkInstallerWaits(ctx context.Context) error {
 	if _, err := o.stage(ctx); err != nil {
 		return err
 	}
+
 	id, err := o.machine.Inspect(ctx)
 	if step.IsRunnerFailure(err) {
 		return err
@@ -339,21 +341,8 @@ func (o orderSteps) waitForOldSystemStep(restart *boot.Restart) lifecycle.Step {
 			"cancel again to stop waiting",
 		Help: "Check the node's console, and " + advice + ".",
 		Do: func(ctx context.Context) error {
-			isUp := func(ctx context.Context) (bool, error) {
-				_, _ = o.probeStatus(ctx) // some installers only serve requests while a run polls them
-				id, loginErr := o.machine.Inspect(ctx)
-				if step.IsRunnerFailure(loginErr) {
-					return false, loginErr
-				}
-				isRunning := loginErr == nil && !id.Stopping && id.Installed != ""
-				if !isRunning {
-					return false, ctx.Err()
-				}
-				return true, o.machine.CheckXNameAndUUID(id)
-			}
-
 			timeout := o.bootTimeout
-			isAlreadyUp, _ := isUp(ctx)
+			isAlreadyUp, _ := o.pollInstalledSystem(ctx) // The wait below reports the error.
 			hangs := !isAlreadyUp && o.hasTimedOut(ctx, stepid.BootScript, stepid.InstallRequest)
 			switch {
 			case hangs && o.running.NoBMC:
@@ -364,13 +353,29 @@ func (o orderSteps) waitForOldSystemStep(restart *boot.Restart) lifecycle.Step {
 				}
 			}
 
-			err := o.waitFor(ctx, "the old system of "+o.node.Name, "no response", timeout, isUp)
+			err := o.waitFor(ctx, "the old system of "+o.node.Name, "no response", timeout, o.pollInstalledSystem)
 			if errors.Is(err, lifecycle.Timeout) {
 				return lifecycle.Precondition.Errorf("the node is unreachable; %s", advice)
 			}
 			return err
 		},
 	}
+}
+
+// pollInstalledSystem reports whether the node is running an installed system. It returns an error
+// if another machine responds.
+func (o orderSteps) pollInstalledSystem(ctx context.Context) (bool, error) {
+	_, _ = o.probeStatus(ctx) // some installers only serve requests while a run polls them
+
+	id, loginErr := o.machine.Inspect(ctx)
+	if step.IsRunnerFailure(loginErr) {
+		return false, loginErr
+	}
+	isRunning := loginErr == nil && !id.Stopping && id.Installed != ""
+	if !isRunning {
+		return false, ctx.Err()
+	}
+	return true, o.machine.CheckXNameAndUUID(id)
 }
 
 func (orderSteps) hasTimedOut(ctx context.Context, ids ...string) bool {

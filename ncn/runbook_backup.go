@@ -18,9 +18,11 @@ import (
 // node is in service.
 
 func (n nodeComponents) planBackup(r *runbook) {
-	n.files.IsScheduled, n.files.ReadPodDirs = true, r.readPodDirs
+	n.files.IsScheduled = true
+	n.files.ReadPodDirs = r.readPodDirs
 	save := n.files.BackupStep()
 	save.Do = step.ChainChecks(save.Do, r.applyRetention)
+
 	r.addSteps(n.machine.VerifyIdentityStep())
 	r.addSteps(save)
 }
@@ -33,6 +35,7 @@ func (p *procedure) readPodDirs(ctx context.Context) (dirs []string, err error) 
 	if isNil(p.site.Kube) || !f.Node.Role.InKubernetes() {
 		return nil, nil
 	}
+
 	if f.Kube.WasRead {
 		q := volume.Query{API: p.site.Kube, Machine: f.newMachine(p.site), Labels: f.Kube.Labels}
 		err := callWithTimeout(ctx, func(ctx context.Context) (err error) {
@@ -73,7 +76,9 @@ func (p *procedure) mayBeOutOfService(ctx context.Context) bool {
 	if !p.site.HasLocks() {
 		return false
 	}
-	node, isOut := p.facts.Node, false
+
+	node := p.facts.Node
+	isOut := false
 	err := callWithTimeout(ctx, func(ctx context.Context) error {
 		table, err := disruption.Read(ctx, p.site.lockStore())
 		if err != nil {
@@ -83,15 +88,17 @@ func (p *procedure) mayBeOutOfService(ctx context.Context) bool {
 		if isOut || !node.Role.InKubernetes() {
 			return nil
 		}
-		now, err := p.site.Kube.Node(ctx, node.Name)
-		isOut = now.Unschedulable
+
+		kubeNode, err := p.site.Kube.Node(ctx, node.Name)
+		isOut = kubeNode.Unschedulable
 		return err
 	})
 	return isOut || err != nil
 }
 
 func (p *procedure) removeOldBackups(ctx context.Context) error {
-	s, node := p.site, p.facts.Node
+	s := p.site
+	node := p.facts.Node
 	latest, err := backup.Latest(ctx, s.Backups, node.Name)
 	if err != nil {
 		return err

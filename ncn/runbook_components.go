@@ -164,7 +164,8 @@ func (p *procedure) newBackup() files.Backup {
 	}
 	b.Record = f.Record
 	b.Info = backup.Info{Host: f.Node.Name, XName: f.Node.XName, Run: f.Plan, Created: f.Planned}
-	b.Source, b.HasExplicitSource = f.Source, f.SourceIsChosen
+	b.Source = f.Source
+	b.HasExplicitSource = f.SourceIsChosen
 	b.Services = f.Services
 	b.IsRebuildUnfinished = f.WasUnfinished
 	b.DiskBytes = f.systemDiskBytes()
@@ -197,29 +198,31 @@ func (p *procedure) precheckBackup(ctx context.Context) error {
 // checkBackupStateUnchanged prevents the backup if the node's files or backups have changed
 // since planning.
 func (p *procedure) checkBackupStateUnchanged(ctx context.Context) (err error) {
-	f, t := p.facts, p.newTarget()
+	f := p.facts
+	t := p.newTarget()
 	if !f.rebuildsUnreachable() {
 		t.id, err = t.machine.ReadVerifiedIdentity(ctx)
 		if err != nil {
 			return err
 		}
 	}
+
 	if err := t.checkConfiguredPaths(); err != nil {
 		return err
 	}
-	now, err := t.locateFiles(ctx)
+	current, err := t.locateFiles(ctx)
 	if err != nil {
 		return err
 	}
 
 	isAmbiguous := false
 	if f.NeedsRestore && !f.SourceIsChosen {
-		if now, err = t.newBackup().DetectSourceAmbiguity(ctx, now); err != nil {
+		if current, err = t.newBackup().DetectSourceAmbiguity(ctx, current); err != nil {
 			return err
 		}
-		isAmbiguous = now.Ambiguity != ""
+		isAmbiguous = current.Ambiguity != ""
 	}
-	if now.NewestBackupPrefix() != f.Newest || now.OnNode == f.NeedsRestore || isAmbiguous {
+	if current.NewestBackupPrefix() != f.Newest || current.OnNode == f.NeedsRestore || isAmbiguous {
 		return lifecycle.Precondition.Errorf(
 			"the node's files or backups have changed since the plan was made; make a new plan")
 	}

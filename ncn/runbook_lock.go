@@ -38,66 +38,75 @@ func (res *reservation) lockBefore(ctx context.Context, next string) *disruption
 		return nil
 	}
 
-	e := res.firstLock(ctx)
+	lock := res.firstLock(ctx)
 	hasChanged := false
 	if r.isDisruption {
 		isAboutToChange := slices.ContainsFunc(r.changes, func(c change) bool { return c.id == next })
 		hasChanged = isAboutToChange || r.needsVerification(ctx)
 	}
 	if hasChanged {
-		e.Job, e.Op, e.Actor = res.requester.subject.Job, res.requester.subject.Op, res.requester.subject.Actor
-		inheritsTaint := e.NeedsTaint && e.Stage == disruption.Changed
-		e.NeedsTaint = r.requiresTaint() || inheritsTaint
-		e.Stage = disruption.Changed
-		e.Rebuilds = e.Rebuilds || p.spec.Op == OpRebuild || p.spec.Op.partOf() == OpRebuild
+		lock.Job = res.requester.subject.Job
+		lock.Op = res.requester.subject.Op
+		lock.Actor = res.requester.subject.Actor
+		inheritsTaint := lock.NeedsTaint && lock.Stage == disruption.Changed
+		lock.NeedsTaint = r.requiresTaint() || inheritsTaint
+		lock.Stage = disruption.Changed
+		lock.Rebuilds = lock.Rebuilds || p.spec.Op == OpRebuild || p.spec.Op.partOf() == OpRebuild
 		if step.Succeeded(ctx, stepid.Backup) {
-			e.OldInstallation = cmp.Or(p.facts.Record.Installation, permit.Unknown)
-			e.Backup = p.facts.Record.Source
+			lock.OldInstallation = cmp.Or(p.facts.Record.Installation, permit.Unknown)
+			lock.Backup = p.facts.Record.Source
 		}
 	}
 
 	startsDisruption := res.inherited == nil && r.isDisruption
 	switch {
 	case r.isUnfitAfterUncordon(ctx):
-		e.Stage, e.NeedsTaint, e.Unfit = disruption.Changed, true, true
+		lock.Stage = disruption.Changed
+		lock.NeedsTaint = true
+		lock.Unfit = true
 	case step.Succeeded(ctx, stepid.Uncordon):
-		e.Stage, e.Unfit, e.Unfinished = disruption.Returned, false, ""
+		lock.Stage = disruption.Returned
+		lock.Unfit = false
+		lock.Unfinished = ""
 	case hasUnrecoveredWorkloads(ctx): // treated like a failed check after a reboot
-		e.Stage, e.Unfinished = disruption.Returned, ""
+		lock.Stage = disruption.Returned
+		lock.Unfinished = ""
 	case hasChanged || startsDisruption:
-		e.Unfinished = r.describeUnfinishedWork(ctx, next)
+		lock.Unfinished = r.describeUnfinishedWork(ctx, next)
 	}
-	e.Unfinished = cmp.Or(e.Unfinished, r.describeOpenFinalSteps(ctx))
-	e.Pending = res.listPendingItems(ctx, e.Pending, next, hasChanged)
-	return &e
+
+	lock.Unfinished = cmp.Or(lock.Unfinished, r.describeOpenFinalSteps(ctx))
+	lock.Pending = res.listPendingItems(ctx, lock.Pending, next, hasChanged)
+	return &lock
 }
 
 // firstLock returns the lock as it is before the run's first change.
 func (res *reservation) firstLock(ctx context.Context) disruption.Lock {
 	f := res.runbook.facts
-	e := disruption.Lock{Subject: res.requester.subject, Stage: disruption.Unchanged}
-	e.Since = f.Planned.Truncate(time.Second)
+	lock := disruption.Lock{Subject: res.requester.subject, Stage: disruption.Unchanged}
+	lock.Since = f.Planned.Truncate(time.Second)
 	switch {
 	case res.inherited != nil:
-		e = *res.inherited
+		lock = *res.inherited
 	case !res.runbook.isDisruption:
-		e.Stage = disruption.Returned
+		lock.Stage = disruption.Returned
 	}
 
 	if f.Kube.CordonedByRun != "" && kubenode.RunOfRequest(f.Kube.CordonedByRun) == "" {
-		e.Runs = []string{f.Kube.CordonedByRun} // only this earlier run still owns a cordon
+		lock.Runs = []string{f.Kube.CordonedByRun} // only this earlier run still owns a cordon
 	}
-	e.Runs = append(slices.Clip(e.Runs), step.RunID(ctx))
-	e.Stamp, e.End = res.describeRun().Stamp, ""
+	lock.Runs = append(slices.Clip(lock.Runs), step.RunID(ctx))
+	lock.Stamp = res.describeRun().Stamp
+	lock.End = ""
 
 	if res.work == nil {
 		res.work = f.Pack()
 	}
 	if res.work != nil {
-		e.Work = res.work
+		lock.Work = res.work
 	}
-	e.Services = cmp.Or(e.Services, baselineOfRun(ctx, f.ServiceBaseline))
-	return e
+	lock.Services = cmp.Or(lock.Services, baselineOfRun(ctx, f.ServiceBaseline))
+	return lock
 }
 
 // listPendingItems returns the inherited pending items that the run has not completed, and the
@@ -110,18 +119,18 @@ func (res *reservation) listPendingItems(
 ) []disruption.PendingItem {
 	p := res.runbook.procedure
 	hasReturned := step.Succeeded(ctx, stepid.Uncordon)
-	pendingItems := slices.DeleteFunc(slices.Clone(inherited), func(d disruption.PendingItem) bool {
-		if selectedOf(d).isWaivedBy(p.spec.Waive) {
+	pendingItems := slices.DeleteFunc(slices.Clone(inherited), func(item disruption.PendingItem) bool {
+		if selectedOf(item).isWaivedBy(p.spec.Waive) {
 			return hasReturned || hasChanged
 		}
-		return hasReturned && d.IsAction()
+		return hasReturned && item.IsAction()
 	})
-	remove := func(d disruption.PendingItem) (wasPending bool) {
+
+	remove := func(item disruption.PendingItem) (wasPending bool) {
 		count := len(pendingItems)
-		pendingItems = slices.DeleteFunc(
-			pendingItems,
-			func(o disruption.PendingItem) bool { return o.Name == d.Name && o.Before == d.Before },
-		)
+		pendingItems = slices.DeleteFunc(pendingItems, func(other disruption.PendingItem) bool {
+			return other.Name == item.Name && other.Before == item.Before
+		})
 		return len(pendingItems) < count
 	}
 
@@ -133,19 +142,21 @@ func (res *reservation) listPendingItems(
 			}
 			continue
 		}
-		d := res.pendingItemOfAction(ctx, a, next)
-		succeededInThisRun := d.Succeeded && a.isPending()
-		if !hasChanged && !d.MayRun && !succeededInThisRun {
+
+		item := res.pendingItemOfAction(ctx, a, next)
+		succeededInThisRun := item.Succeeded && a.isPending()
+		if !hasChanged && !item.MayRun && !succeededInThisRun {
 			continue
 		}
-		wasPending := remove(d)
+		wasPending := remove(item)
 		if hasReturned {
 			continue
 		}
-		isRequired := wasPending || d.MayRun || a.Phase != BeforeDisruption
-		isOpen := isRequired && !d.Succeeded
-		if isOpen || d.Boot != "" {
-			pendingItems = append(pendingItems, d)
+
+		isRequired := wasPending || item.MayRun || a.Phase != BeforeDisruption
+		isOpen := isRequired && !item.Succeeded
+		if isOpen || item.Boot != "" {
+			pendingItems = append(pendingItems, item)
 		}
 	}
 
@@ -166,20 +177,21 @@ func (res *reservation) listPendingItems(
 }
 
 func (res *reservation) pendingItemOfAction(ctx context.Context, a plannedAction, next string) disruption.PendingItem {
-	p, d := res.runbook.procedure, a.asPendingItem()
-	d.Succeeded = !a.hasOpenStep(ctx)
-	d.MayRun = !d.Succeeded && slices.ContainsFunc(a.Steps, func(r journal.StepRecord) bool {
+	p := res.runbook.procedure
+	item := a.asPendingItem()
+	item.Succeeded = !a.hasOpenStep(ctx)
+	item.MayRun = !item.Succeeded && slices.ContainsFunc(a.Steps, func(r journal.StepRecord) bool {
 		if r.Effect == lifecycle.Read {
 			return false
 		}
 		return r.ID == next || mayStillRun(ctx, r.ID)
 	})
 
-	d.Boot = res.boots[a.Name]
+	item.Boot = res.boots[a.Name]
 	if a.Phase == Booted && a.Complete && !p.bootsNode() {
-		d.Boot = p.facts.Boot
+		item.Boot = p.facts.Boot
 	}
-	return d
+	return item
 }
 
 // mayStillRun reports whether a step of an action has started without being seen to end. A script
@@ -214,7 +226,8 @@ func (res *reservation) recordActionBoots(ctx context.Context, next string) {
 	}
 }
 
-// describeUnfinishedWork returns the value for disruption.Lock.Unfinished.
+// describeUnfinishedWork names the work that keeps the node from being unlocked automatically, or
+// returns "". next is the step that is about to run, or "".
 func (r *runbook) describeUnfinishedWork(ctx context.Context, next string) string {
 	f := r.facts
 	isOpen := next != ""
@@ -255,46 +268,45 @@ func (r *runbook) checkNothingIsPending(ctx context.Context) error {
 		return nil
 	}
 
-	p, e := r.procedure, r.reservation.lockBefore(ctx, "")
+	p := r.procedure
+	lock := r.reservation.lockBefore(ctx, "")
 	if p.facts.HasUnknownPending && r.reservation.inherited == nil {
-		return newLostLockError(e.Node, "")
+		return newLostLockError(lock.Node, "")
 	}
-	for _, d := range e.Pending {
+	for _, item := range lock.Pending {
 		switch {
-		case selectedOf(d).isWaivedBy(p.spec.Waive):
-		case d.Succeeded:
-			if err := p.checkStillInBootOf(ctx, d); err != nil {
+		case selectedOf(item).isWaivedBy(p.spec.Waive):
+		case item.Succeeded:
+			if err := p.checkStillInBootOf(ctx, item); err != nil {
 				return err
 			}
-		case !p.facts.covers(d):
-			return newPendingItemError(cmp.Or(r.reservation.inherited, e), d)
+		case !p.facts.covers(item):
+			return newPendingItemError(cmp.Or(r.reservation.inherited, lock), item)
 		}
 	}
 
 	if err := p.newTarget().checkBackupNotLost(ctx); err != nil {
 		return err
 	}
-	if e.Rebuilds && p.spec.Op.servicesNode() {
+	if lock.Rebuilds && p.spec.Op.servicesNode() {
 		return p.newTarget().checkNotPartiallyRebuilt(ctx)
 	}
 	return nil
 }
 
-func (p *procedure) checkStillInBootOf(ctx context.Context, d disruption.PendingItem) error {
-	i := slices.IndexFunc(p.facts.Actions, func(a plannedAction) bool { return a.Name == d.Name })
+func (p *procedure) checkStillInBootOf(ctx context.Context, item disruption.PendingItem) error {
+	i := slices.IndexFunc(p.facts.Actions, func(a plannedAction) bool { return a.Name == item.Name })
 	if i >= 0 && !p.facts.Actions[i].isPending() {
-		d.Boot = cmp.Or(p.facts.Boot, d.Boot) // planning found that the action need not be repeated
+		item.Boot = cmp.Or(p.facts.Boot, item.Boot) // planning found that the action need not be repeated
 	}
 
 	id, err := p.facts.newMachine(p.site).Inspect(ctx)
 	if err != nil {
 		return err
 	}
-	if d.IsDueOn(id.Boot) {
+	if item.IsDueOn(id.Boot) {
 		return lifecycle.Precondition.Errorf(
-			"the node has restarted since the action %s; continue the job to repeat it",
-			d.Name,
-		)
+			"the node has restarted since the action %s; continue the job to repeat it", item.Name)
 	}
 	return nil
 }
@@ -337,32 +349,34 @@ func (res *reservation) settle(ctx context.Context, service kubenode.Service) er
 		lifecycle.SetStepWarning(ctx, node.Name+" stays out of service; unlock it once it is up again")
 	}
 
-	var e *disruption.Lock
-	if err := res.write(ctx, func(ctx context.Context) error {
-		e = res.lockBefore(ctx, "")
-		e.End = disruption.Failed
+	var lock *disruption.Lock
+	err := res.write(ctx, func(ctx context.Context) error {
+		lock = res.lockBefore(ctx, "")
+		lock.End = disruption.Failed
 		if isDone {
-			e.End = disruption.HandedOver
+			lock.End = disruption.HandedOver
 		}
-		return hold.Keep(ctx, e)
-	}); err != nil {
+		return hold.Keep(ctx, lock)
+	})
+	if err != nil {
 		return err
 	}
-	if e == nil { // the lock table is unreadable
-		e = res.lockBefore(ctx, "")
+	if lock == nil { // the lock table is unreadable
+		lock = res.lockBefore(ctx, "")
 	}
 
-	if e.Stage == disruption.Changed && e.NeedsTaint {
+	if lock.Stage == disruption.Changed && lock.NeedsTaint {
 		if !isDone {
-			lifecycle.SetStepWarning(ctx, e.Node+" stays out of service until its checks pass; continue the job")
+			lifecycle.SetStepWarning(ctx, lock.Node+" stays out of service until its checks pass; continue the job")
 		}
 		return service.KeepOut(ctx)
 	}
+
 	if err := service.Undo(ctx); err != nil {
 		return err
 	}
 
-	keepsLock := e.Stage != disruption.Unchanged || len(e.Pending) > 0 || !isCleanedUp
+	keepsLock := lock.Stage != disruption.Unchanged || len(lock.Pending) > 0 || !isCleanedUp
 	if keepsLock {
 		return nil
 	}
@@ -372,8 +386,8 @@ func (res *reservation) settle(ctx context.Context, service kubenode.Service) er
 // endLock removes the node's lock. A failure is ignored if the node has no lock, which happens when
 // the run was never able to write one.
 func (res *reservation) endLock(ctx context.Context) error {
-	c := res.requester
-	failure := res.write(ctx, c.hold.End)
+	req := res.requester
+	failure := res.write(ctx, req.hold.End)
 	if failure == nil {
 		return nil
 	}
@@ -381,7 +395,7 @@ func (res *reservation) endLock(ctx context.Context) error {
 		return failure
 	}
 
-	if table, err := disruption.Read(ctx, c.site.lockStore()); err == nil && table.Lock(c.node.Name) == nil {
+	if table, err := disruption.Read(ctx, req.site.lockStore()); err == nil && table.Lock(req.node.Name) == nil {
 		return nil
 	}
 	return failure

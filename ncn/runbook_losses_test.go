@@ -24,7 +24,7 @@ func TestRunRefusesLossesThatItsPlanHasNotListed(t *testing.T) {
 	}
 	planned := func(f *fixture) {
 		f.site.Kube = kubeWithVolumes{}
-		f.facts.InstallerErases, f.facts.InstallerAsks = true, true
+		f.facts.InstallerErases, f.facts.RequiresAdmission = true, true
 		f.facts.System = []disk.Disk{{ID: "wwn-a", Name: "a", Size: 1}}
 	}
 	partition := func(f *fixture) { f.outputs["ncn.disks"] = formatDisks(`,"children":[{"name":"b"}]`) }

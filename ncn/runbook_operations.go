@@ -76,7 +76,7 @@ func (n nodeComponents) planUnlock(r *runbook) {
 	}
 	r.addPlanningChecks(func(ctx context.Context) error {
 		err := p.newTarget().checkNotPartiallyRebuilt(ctx)
-		if err != nil && !errors.Is(err, errUnseen) {
+		if err != nil && !errors.Is(err, errRebuildStateUnknown) {
 			return err
 		}
 		// The error from isFit takes precedence, because it explains what to do about a node that

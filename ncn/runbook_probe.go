@@ -17,7 +17,7 @@ import (
 func (f planFacts) hasNewPodsCheck() bool { return indexByName(f.PlatformChecks, checkNewPods) >= 0 }
 
 func (f planFacts) hasPendingProbe() bool {
-	return slices.ContainsFunc(f.pendingItems(), func(d disruption.PendingItem) bool { return d.Name == checkNewPods })
+	return slices.ContainsFunc(f.pendingItems(), func(item disruption.PendingItem) bool { return item.Name == checkNewPods })
 }
 
 func describeProbeRefusal(err error) string { return printable.SanitizeLine(err.Error(), 1000) }
@@ -38,7 +38,8 @@ func (r *runbook) probeStep(check Check, entry selected) lifecycle.Step {
 		}
 		r.hasProbed.Store(false)
 
-		probe, polled := r.newProbe(), check
+		probe := r.newProbe()
+		polled := check
 		defer func() { _ = probe.Remove(ctx) }() // removeProbesStep tries again
 		polled.Run = func(ctx context.Context, t Task) error { return r.pollProbe(ctx, t, probe) }
 		return r.waitStep(polled, entry).Do(ctx)
@@ -67,11 +68,8 @@ func (r *runbook) pollProbe(ctx context.Context, t Task, probe *workload.Probe) 
 // a program without the permission would return a node that is known to be broken.
 func excuseProbeRefusal(ctx context.Context, refusal error, hasFailed bool) error {
 	if hasFailed {
-		return Permanent(lifecycle.Precondition.Errorf(
-			"%w in an earlier attempt, and cannot be checked again: %s",
-			workload.ErrNotStarted,
-			describeProbeRefusal(refusal),
-		))
+		return Permanent(lifecycle.Precondition.Errorf("%w in an earlier attempt, and cannot be checked again: %s",
+			workload.ErrNotStarted, describeProbeRefusal(refusal)))
 	}
 	lifecycle.SetStepWarning(ctx, "did not check that the node can start pods: "+describeProbeRefusal(refusal))
 	return nil

@@ -12,13 +12,14 @@ import (
 )
 
 // checkRestorePreservesPods keeps [Restore] from replacing files under a running application. A
-// continued rebuild needs the check too, because somebody may have uncordoned the node meanwhile.
+// continued rebuild needs the check too, because an operator may have uncordoned the node.
 func (p *procedure) checkRestorePreservesPods(ctx context.Context) error {
 	mayHavePods := !isNil(p.site.Kube) && p.facts.Node.Role.InKubernetes()
 	isDrainedByPlan := p.spec.Op != OpRestore && !p.facts.Finishes
 	if isDrainedByPlan || !mayHavePods || p.spec.consent().accepts(lossInUse) {
 		return nil
 	}
+
 	paths, err := p.newBackup().ReadExtraPaths(ctx)
 	if err != nil {
 		return err
@@ -26,12 +27,10 @@ func (p *procedure) checkRestorePreservesPods(ctx context.Context) error {
 	if len(paths) == 0 {
 		return nil
 	}
+
 	if err := p.checkPathsUnused(ctx, paths); err != nil {
-		refusal := fmt.Errorf(
-			"the restore could overwrite data in use: %w, or restore anyway (loss ID: %s)",
-			err,
-			lossInUse,
-		)
+		refusal := fmt.Errorf("the restore could overwrite data in use: %w, or restore anyway (loss ID: %s)",
+			err, lossInUse)
 		return lifecycle.WrapOption(refusal, "Consent.Accept["+lossInUse+"]")
 	}
 	return nil
@@ -45,6 +44,7 @@ func (p *procedure) checkPathsUnused(ctx context.Context, paths []string) error 
 	if errors.Is(err, lifecycle.NotFound) {
 		return nil
 	}
+
 	// A new installation must get its files even if the API server is down, or its DaemonSet pods
 	// have started. Planning has already required consent for any files that were changed there.
 	isReady, _ := node.Ready()

@@ -43,7 +43,8 @@ func (r *runbook) newReturnedSteps(gate step.Check) (all []lifecycle.Step) {
 func (r *runbook) addFinalReturnedPhase() {
 	var earlier []string
 	for _, s := range r.newReturnedSteps(r.checkUnchangedNodeIsHealthy) {
-		s.ID, s.Guards = abandonedPrefix+s.ID, ""
+		s.ID = abandonedPrefix + s.ID
+		s.Guards = ""
 		s.Summary = "if the run ends without changing the node, " + s.Summary
 		s.Precondition = step.ChainChecks(step.SkipRestInDryRun, requireSuccessOf(earlier), s.Precondition)
 		if s.Do != nil {

@@ -55,16 +55,19 @@ func (s Script) Plan(ctx context.Context, t Task) (json.RawMessage, error) {
 	if err := cmp.Or(s.validate(t.Phase), err); err != nil {
 		return nil, err
 	}
+
 	runsLater := t.Broken && t.ChangesFirst
 	followsHealthCheck := t.Phase == Returned && s.On == ""
 	if s.On != Controller && !runsLater && !followsHealthCheck {
 		if err := work.CheckReachable(ctx); err != nil {
-			if t.hostOn(s.On).Name == t.Node.Name && t.Broken && t.Phase == BeforeDisruption && ctx.Err() == nil {
+			runsOnBrokenNode := t.hostOn(s.On).Name == t.Node.Name && t.Broken
+			if runsOnBrokenNode && t.Phase == BeforeDisruption && ctx.Err() == nil { // Do not block the repair.
 				return nil, NotNeeded
 			}
 			return nil, err
 		}
 	}
+
 	if s.Check == "" || t.ChangesFirst {
 		return nil, nil
 	}
@@ -85,6 +88,7 @@ func (s Script) Steps(t Task, _ json.RawMessage) (steps, final []lifecycle.Step)
 	if s.On != Controller {
 		return []lifecycle.Step{run}, nil
 	}
+
 	run.Done = nil
 	run.Do = func(ctx context.Context) error { return work.DoOnController(ctx, work.Exec) }
 	if s.Check != "" {
@@ -118,8 +122,8 @@ func (s Script) bindToTask(t Task) (script.OnNode, error) {
 		WaitUntilUp: waitUntilUp,
 		Timeout:     cmp.Or(s.Timeout, defaultActionTimeout),
 		Key: func(ctx context.Context) string {
-			if e, ok := lifecycle.ExecutionFrom(ctx); ok && t.Phase.runsInService() { // runs once per disruption
-				return e.Run
+			if execution, ok := lifecycle.ExecutionFrom(ctx); ok && t.Phase.runsInService() { // runs once per disruption
+				return execution.Run
 			}
 			followsBoot := t.Phase == Restored || t.Phase == Booted
 			if followsBoot && t.laterBoots > 0 { // runs again after another boot

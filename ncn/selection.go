@@ -38,6 +38,7 @@ func (s scope) validate() error {
 	case s.waiver != Waivable && s.waiver != Mandatory:
 		return lifecycle.Invalid.Errorf("invalid Waiver %.50q; use %s or %s", s.waiver, Waivable, Mandatory)
 	}
+
 	for _, op := range s.ops {
 		if !s.hasPlaceIn(op) {
 			return lifecycle.Invalid.Errorf(
@@ -109,7 +110,8 @@ func (s *Site) checkEntries() error {
 
 	checks := s.allChecks()
 	for i, c := range checks {
-		entry, isSiteDefined := c.scope(), i >= len(checks)-len(s.Checks)
+		entry := c.scope()
+		isSiteDefined := i >= len(checks)-len(s.Checks)
 		hasOtherStep := func(other scope) bool {
 			return !isSiteDefined && checkStepID(c.Name, other.before) != checkStepID(c.Name, entry.before)
 		}
@@ -117,6 +119,7 @@ func (s *Site) checkEntries() error {
 			return err
 		}
 	}
+
 	for _, a := range s.allActions() {
 		if err := checkEntry("action", a.scope(), a.validate(), func(scope) bool { return false }); err != nil {
 			return err
@@ -206,7 +209,7 @@ func (s selection) hasPhase(phase Phase) bool {
 // selectForSpec returns the actions and checks that always apply to the spec's operation, and those
 // that the spec names. roles are those of the spec's nodes.
 func (s *Site) selectForSpec(spec Spec, roles []lifecycle.Role) (selection, error) {
-	if len(spec.Op.phases())+len(spec.Op.CheckStages()) == 0 { // a malformed action must not block a disarm
+	if len(spec.Op.phases()) == 0 && len(spec.Op.CheckStages()) == 0 { // a malformed action must not block a disarm
 		return selection{}, nil
 	}
 	if err := s.checkEntries(); err != nil {
@@ -228,20 +231,18 @@ func (s *Site) selectForSpec(spec Spec, roles []lifecycle.Role) (selection, erro
 	}
 	spec.Checks = slices.DeleteFunc(spec.Checks, isOptionalBuiltIn) // selectPlatformParts adds them to each run
 
-	actions, badAction := selectEntries("action", mapScopes(s.Actions), spec.Actions, spec.Op, roles)
 	for _, use := range spec.Checks {
-		if slices.ContainsFunc(
-			slices.Concat(s.builtInChecks(), s.Platform.Checks),
-			func(c Check) bool { return c.Name == use.Name },
-		) {
+		isNamed := func(c Check) bool { return c.Name == use.Name }
+		if slices.ContainsFunc(slices.Concat(s.builtInChecks(), s.Platform.Checks), isNamed) {
 			return selection{}, lifecycle.Invalid.Errorf(
-				"the check %s is built in and runs automatically; remove it from the request",
-				use.Name,
-			)
+				"the check %s is built in and runs automatically; remove it from the request", use.Name)
 		}
 	}
-	checks, badCheck := selectEntries("check", mapScopes(s.Checks), spec.Checks, spec.Op, roles)
-	return selection{actions, checks, s.selectPlatformParts(spec.Op, roles...)}, cmp.Or(badAction, badCheck)
+
+	actions, actionErr := selectEntries("action", mapScopes(s.Actions), spec.Actions, spec.Op, roles)
+	checks, checkErr := selectEntries("check", mapScopes(s.Checks), spec.Checks, spec.Op, roles)
+	platform := s.selectPlatformParts(spec.Op, roles...)
+	return selection{Actions: actions, Checks: checks, Platform: platform}, cmp.Or(actionErr, checkErr)
 }
 
 // isOptionalBuiltIn reports whether a spec may request the built-in check for operations or roles
@@ -275,6 +276,8 @@ func mapScopes[T interface{ scope() scope }](entries []T) (all []scope) {
 	return all
 }
 
+// selectEntries returns the registered entries that always apply, and the named ones. what is
+// "action" or "check", for error messages.
 func selectEntries(what string, registered []scope, named []Use, op Op, roles []lifecycle.Role) ([]selected, error) {
 	var all []selected
 	for _, s := range registered {
@@ -350,7 +353,9 @@ func (s *Site) findCheck(recorded selected) (Check, bool) {
 // because nothing that a job has recorded may be silently dropped (I19).
 func (s *Site) checkHasAll(recorded selection, waivers Waivers) error {
 	var missing, names []string
-	actions, checks, areWaivable := s.allActions(), s.allChecks(), true
+	actions := s.allActions()
+	checks := s.allChecks()
+	areWaivable := true
 	for _, entry := range slices.Concat(recorded.Actions, recorded.Checks, recorded.Platform) {
 		isKnown := slices.ContainsFunc(actions, entry.isAction) || slices.ContainsFunc(checks, entry.isCheck)
 		if !isKnown && !entry.isWaivedBy(waivers) {
@@ -362,16 +367,14 @@ func (s *Site) checkHasAll(recorded selection, waivers Waivers) error {
 	if len(missing) == 0 {
 		return nil
 	}
+
 	alternative := "add them to this site; a job that has changed no node can also be canceled"
 	if areWaivable {
 		alternative = "cancel it, and then continue it with a waiver for " + strings.Join(slices.Compact(names), ", ")
 	}
 	return lifecycle.NotFound.Errorf(
-		"this program is missing %s; continue the job with the program that submitted it, "+
-			"or %s",
-		strings.Join(missing, " and "),
-		alternative,
-	)
+		"this program is missing %s; continue the job with the program that submitted it, or %s",
+		strings.Join(missing, " and "), alternative)
 }
 
 // selectPlatformParts returns the built-in checks, and the platform's actions and checks, for an

@@ -133,14 +133,15 @@ type Site struct {
 	LocalNode string
 
 	// SettleTime is how long a node stays off during a restart. It must then stay up 6 times as
-	// long to count as healthy. Default: 5 seconds; k3s and RKE2 need at least 2. PollInterval is
-	// how often waits poll. Default: 5 seconds for most waits.
-	SettleTime, PollInterval time.Duration
+	// long to count as healthy. Default: 5 seconds; k3s and RKE2 need at least 2.
+	SettleTime time.Duration
+	// PollInterval is how often waits poll. Default: 5 seconds for most waits.
+	PollInterval time.Duration
 
-	// NewID generates job IDs. Default: a timestamp with a random suffix. Now is the clock.
-	// Default: time.Now.
+	// NewID generates job IDs. Default: a timestamp with a random suffix.
 	NewID func() string
-	Now   func() time.Time
+	// Now is the clock. Default: time.Now.
+	Now func() time.Time
 
 	request *Spec // set only in the per-request copy of the site
 }
@@ -178,13 +179,17 @@ func (h Host) Site() *Site { return h.site }
 // command is ReadOnly.
 func (h Host) Exec(ctx context.Context, cmd lifecycle.Command) (lifecycle.Result, error) {
 	node, err := h.resolveNode(ctx)
-	if err == nil && !cmd.ReadOnly {
-		cmd.Fenced = true
-		err = lifecycle.CheckLease(ctx)
-	}
 	if err != nil {
 		return lifecycle.Result{}, lifecycle.Wrap(err, h.Name)
 	}
+
+	if !cmd.ReadOnly {
+		cmd.Fenced = true
+		if err := lifecycle.CheckLease(ctx); err != nil {
+			return lifecycle.Result{}, lifecycle.Wrap(err, h.Name)
+		}
+	}
+
 	out, err := h.site.runner().Run(ctx, node, cmd)
 	return out, lifecycle.Wrap(err, node.Name)
 }
@@ -220,6 +225,7 @@ func (s *Site) findNodes(ctx context.Context, names []string) ([]lifecycle.Node,
 	if err := cmp.Or(s.checkUsable(), checkHostsNonEmptyUnique(names)); err != nil {
 		return nil, err
 	}
+
 	var nodes []lifecycle.Node
 	givenAs := map[string]string{}
 	for _, name := range names {
@@ -230,7 +236,8 @@ func (s *Site) findNodes(ctx context.Context, names []string) ([]lifecycle.Node,
 		if other, seen := givenAs[node.Name]; seen {
 			return nil, lifecycle.Invalid.Errorf("%s and %s are the same node; remove the duplicate", name, other)
 		}
-		nodes, givenAs[node.Name] = append(nodes, node), name
+		nodes = append(nodes, node)
+		givenAs[node.Name] = name
 	}
 	return nodes, nil
 }
@@ -264,6 +271,7 @@ func (s *Site) requireTransports(fields ...string) error {
 	if s == nil {
 		return lifecycle.Invalid.Errorf("the site is nil")
 	}
+
 	values := map[string]any{
 		viaInventory: s.Inventory, viaExec: s.Exec, viaPower: s.Power, viaKube: s.Kube, viaEtcd: s.Etcd,
 		viaBackups: s.Backups, viaJournal: s.Journal, viaInstaller: s.Installer,
@@ -305,10 +313,10 @@ func (s *Site) findNode(ctx context.Context, name string) (lifecycle.Node, error
 		return lifecycle.Node{}, err
 	}
 	node, err := s.Inventory.Node(ctx, name)
-	if err == nil {
-		err = s.checkLockFileFits(node)
+	if err != nil {
+		return node, lifecycle.Wrap(err, name)
 	}
-	return node, lifecycle.Wrap(err, name)
+	return node, lifecycle.Wrap(s.checkLockFileFits(node), name)
 }
 
 // UnavailableNodes returns the masters and workers that are cordoned, not ready or missing from
@@ -501,10 +509,12 @@ func (h Host) WaitUntilUp(ctx context.Context) error {
 				return err == nil, "", err
 			})
 	}
-	if err == nil {
-		gates := newFencedSite(h.site).newSafetyGates(nil)
-		err = gates.WaitUpAfterChange(ctx, node, new(gate.Uptime), h.site.Timeouts.bootTimeout())
+	if err != nil {
+		return lifecycle.Wrap(err, h.Name)
 	}
+
+	gates := newFencedSite(h.site).newSafetyGates(nil)
+	err = gates.WaitUpAfterChange(ctx, node, new(gate.Uptime), h.site.Timeouts.bootTimeout())
 	return lifecycle.Wrap(err, h.Name)
 }
 

@@ -37,19 +37,31 @@ func (s *Site) transportsNeededByGates(role lifecycle.Role) []string {
 // newSafetyGates returns the safety gates. s must come from newFencedSite, and drain may be nil.
 func (s *Site) newSafetyGates(drain *DrainArgs) gate.Cluster {
 	g := gate.Cluster{
-		Inventory: s.Inventory, Kube: s.Kube, Etcd: s.Etcd, PollInterval: s.pollInterval(),
-		MinUptime: 6 * s.settleTime(), ExternalEtcd: s.ExternalEtcd, NamesMembers: s.Platform.EtcdPeers != nil,
+		Inventory:    s.Inventory,
+		Kube:         s.Kube,
+		Etcd:         s.Etcd,
+		PollInterval: s.pollInterval(),
+		MinUptime:    6 * s.settleTime(),
+		ExternalEtcd: s.ExternalEtcd,
+		NamesMembers: s.Platform.EtcdPeers != nil,
 		Drain: []kube.Option{
 			kube.WithPolicy(drain.policyOrDefault()), kube.WithPollInterval(s.PollInterval), kube.SkipStrandedPods(),
 		},
-		Ceph: s.newCephClient().HostStatus, Timeouts: s.Timeouts.stepTimeouts(),
+		Ceph:     s.newCephClient().HostStatus,
+		Timeouts: s.Timeouts.stepTimeouts(),
 	}
+
 	if s.Exec != nil {
 		g.Inspect = func(ctx context.Context, node lifecycle.Node) (gate.Machine, error) {
 			id, err := s.newMachine(node).ReadVerifiedIdentity(ctx)
 			return gate.Machine{
-				BootID: id.Boot, Stopping: id.Stopping, Wiped: id.Wiped != "", RunsCeph: id.Ceph != "",
-				EtcdRuns: id.Etcd == "running", EtcdStopped: id.Etcd == "stopped", Hostname: id.Hostname,
+				BootID:      id.Boot,
+				Stopping:    id.Stopping,
+				Wiped:       id.Wiped != "",
+				RunsCeph:    id.Ceph != "",
+				EtcdRuns:    id.Etcd == "running",
+				EtcdStopped: id.Etcd == "stopped",
+				Hostname:    id.Hostname,
 				KubeletPath: id.KubeletPath,
 			}, err
 		}
@@ -60,17 +72,17 @@ func (s *Site) newSafetyGates(drain *DrainArgs) gate.Cluster {
 // newFencedSite returns a copy of the site whose transports check the run's lease before each write
 // (I6). A field that holds a nil pointer becomes nil.
 func newFencedSite(s *Site) *Site {
-	f := *s
-	f.Exec = wrapTransportIfSet(f.Exec, nil)
-	f.Credentials = wrapTransportIfSet(f.Credentials, nil)
-	f.Installer = wrapTransportIfSet(f.Installer, nil)
-	f.Platform.Boot = wrapTransportIfSet(f.Platform.Boot, nil)
-	f.Platform.Tests = wrapTransportIfSet(f.Platform.Tests, nil)
-	f.Power = wrapTransportIfSet(f.Power, fence.PowerWithLeaseCheck)
-	f.Backups = wrapTransportIfSet(f.Backups, fence.StoreWithLeaseCheck)
-	f.Kube = wrapTransportIfSet(f.Kube, fence.KubeWithLeaseCheck)
-	f.Etcd = wrapTransportIfSet(f.Etcd, fence.EtcdWithLeaseCheck)
-	return &f
+	fenced := *s
+	fenced.Exec = wrapTransportIfSet(fenced.Exec, nil)
+	fenced.Credentials = wrapTransportIfSet(fenced.Credentials, nil)
+	fenced.Installer = wrapTransportIfSet(fenced.Installer, nil)
+	fenced.Platform.Boot = wrapTransportIfSet(fenced.Platform.Boot, nil)
+	fenced.Platform.Tests = wrapTransportIfSet(fenced.Platform.Tests, nil)
+	fenced.Power = wrapTransportIfSet(fenced.Power, fence.PowerWithLeaseCheck)
+	fenced.Backups = wrapTransportIfSet(fenced.Backups, fence.StoreWithLeaseCheck)
+	fenced.Kube = wrapTransportIfSet(fenced.Kube, fence.KubeWithLeaseCheck)
+	fenced.Etcd = wrapTransportIfSet(fenced.Etcd, fence.EtcdWithLeaseCheck)
+	return &fenced
 }
 
 // wrapTransportIfSet returns nil for a missing transport. Otherwise it applies wrapper, which may
@@ -105,7 +117,7 @@ func (s *Site) newPermitLog(node lifecycle.Node) permit.Log {
 	if !isNil(s.Installer) {
 		log.LastFetch = nodeInstaller{s, node}.LastFetch
 	}
-	if s.installerAsks() {
+	if s.requiresAdmission() {
 		log.IsRefused = nodeInstaller{s, node}.isRefused
 	}
 	return log
@@ -181,9 +193,14 @@ func (s *Site) newBackup(m machine.Machine) files.Backup {
 	if s.keepsPodFiles(m.Node) && !s.AllowUnencryptedKeys {
 		refusesKeys = isNil(s.Backups) || s.Backups.Sealer() == nil
 	}
+
 	return files.Backup{
-		Machine: m, Store: s.Backups, Options: s.BackupOptionsOf(m.Node),
-		Paths: layout.Paths, Required: layout.RequiredPaths, ReadExtract: s.newPermitLog(m.Node).ReadExtract,
+		Machine:     m,
+		Store:       s.Backups,
+		Options:     s.BackupOptionsOf(m.Node),
+		Paths:       layout.Paths,
+		Required:    layout.RequiredPaths,
+		ReadExtract: s.newPermitLog(m.Node).ReadExtract,
 		Disposable:  s.newScanScope().Disposable,
 		RefusesKeys: refusesKeys,
 		ReadRebuild: func(ctx context.Context) (string, string) { return s.tryReadRebuild(ctx, m) },

@@ -35,7 +35,10 @@ func (i nodeInstaller) retryLimit() time.Duration { return 12 * i.site.pollInter
 func (i nodeInstaller) retryRead(ctx context.Context, limit time.Duration, read func() error) error {
 	const what = "the installer"
 	defer lifecycle.NotifyWaitEnded(ctx, what)
-	for began, blocker := time.Now(), ""; ; {
+
+	began := time.Now()
+	var blocker string
+	for {
 		err := read()
 		if !lifecycle.KindOf(err).Temporary() || ctx.Err() != nil || time.Since(began) >= limit {
 			return err
@@ -43,6 +46,7 @@ func (i nodeInstaller) retryRead(ctx context.Context, limit time.Duration, read 
 		if interrupted := runenv.CheckInterrupt(ctx); interrupted != nil {
 			return interrupted
 		}
+
 		if err.Error() != blocker {
 			blocker = err.Error()
 			lifecycle.NotifyWaiting(ctx, what, blocker)
@@ -155,10 +159,12 @@ func (w *failureWatch) poll(ctx context.Context) error {
 	if time.Now().Before(w.nextRead) {
 		return nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, machine.ProbeTimeout)
 	defer cancel()
 	status, err := w.installer.probeStatus(ctx)
 	w.nextRead = time.Now().Add(4 * w.installer.site.pollInterval()) // Each read may start a process.
+
 	isKnown := err == nil
 	if isKnown && status.Stage != InstallFailed {
 		w.hasSeenCleared = true

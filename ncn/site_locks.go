@@ -54,7 +54,7 @@ const (
 	LockHandedOver  LockState = "handed-over" // the run is done; a later operation returns the node
 	LockFailed      LockState = "failed"      // the run failed or was canceled
 	LockSkipped     LockState = "skipped"     // an operator skipped the failed node
-	LockDrained     LockState = "drained"     // see [Drain]; only in a [DisruptionLimitError]
+	LockDrained     LockState = "drained"     // cordoned by [Drain]; only in a [DisruptionLimitError]
 )
 
 // MaintenanceLock is a job's lock on a node, or its request for one.
@@ -140,15 +140,15 @@ func (s *Site) checkLockFileFits(node lifecycle.Node) error {
 
 func describeLockTable(table disruption.Table) []MaintenanceLock {
 	var held, waiting []MaintenanceLock
-	for _, e := range table.Locks {
-		held = append(held, describeLock(e, table.Holder(e.Node)))
+	for _, lock := range table.Locks {
+		held = append(held, describeLock(lock, table.Holder(lock.Node)))
 	}
-	for _, c := range table.Reservations {
+	for _, res := range table.Reservations {
 		switch {
-		case !c.Granted:
-			waiting = append(waiting, describeReservation(c))
-		case table.Lock(c.Node) == nil:
-			held = append(held, describeReservation(c))
+		case !res.Granted:
+			waiting = append(waiting, describeReservation(res))
+		case table.Lock(res.Node) == nil:
+			held = append(held, describeReservation(res))
 		}
 	}
 	return append(held, waiting...)
@@ -166,11 +166,13 @@ func (s *Site) CheckLockPermissions(ctx context.Context) error {
 		return lifecycle.Wrap(disruption.File(s.LockFile).CheckPermissions(), "")
 	}
 
-	err := disruption.CheckPermissions(ctx, s.Kube)
-	if err == nil && !isNil(s.Installer) {
-		err = disruption.CheckMayCreateNodes(ctx, s.Kube)
+	if err := disruption.CheckPermissions(ctx, s.Kube); err != nil {
+		return lifecycle.Wrap(err, "")
 	}
-	return lifecycle.Wrap(err, "")
+	if isNil(s.Installer) {
+		return nil
+	}
+	return lifecycle.Wrap(disruption.CheckMayCreateNodes(ctx, s.Kube), "")
 }
 
 func describeSubject(s disruption.Subject, state LockState) MaintenanceLock {
@@ -180,28 +182,29 @@ func describeSubject(s disruption.Subject, state LockState) MaintenanceLock {
 	}
 }
 
-func describeReservation(c disruption.Reservation) MaintenanceLock {
-	described := describeSubject(c.Subject, LockWaiting)
-	described.Heartbeat = c.Renewed
-	if c.Granted {
+func describeReservation(res disruption.Reservation) MaintenanceLock {
+	described := describeSubject(res.Subject, LockWaiting)
+	described.Heartbeat = res.Renewed
+	if res.Granted {
 		described.State = LockRunning
 	}
 	return described
 }
 
 // describeLock converts a lock to the public type. holder may be nil.
-func describeLock(e disruption.Lock, holder *disruption.Reservation) MaintenanceLock {
-	described := describeSubject(e.Subject, cmp.Or(LockState(e.End), LockInterrupted))
+func describeLock(lock disruption.Lock, holder *disruption.Reservation) MaintenanceLock {
+	described := describeSubject(lock.Subject, cmp.Or(LockState(lock.End), LockInterrupted))
 	if holder != nil {
 		described = describeReservation(*holder)
-		described.Since = e.Since
+		described.Since = lock.Since
 	}
-	for _, d := range e.Pending {
+
+	for _, item := range lock.Pending {
 		switch {
-		case d.IsAction() && !d.Succeeded:
-			described.Actions = append(described.Actions, d.Name)
-		case !d.IsAction() && !slices.Contains(described.Checks, d.Name):
-			described.Checks = append(described.Checks, d.Name)
+		case item.IsAction() && !item.Succeeded:
+			described.Actions = append(described.Actions, item.Name)
+		case !item.IsAction() && !slices.Contains(described.Checks, item.Name):
+			described.Checks = append(described.Checks, item.Name)
 		}
 	}
 	return described
@@ -241,8 +244,8 @@ func (*DisruptionLimitError) Unwrap() error { return lifecycle.Precondition }
 
 func newDisruptionLimitError(v disruption.Verdict) *DisruptionLimitError {
 	refusal := &DisruptionLimitError{Reason: v.Reason, Setting: v.Setting}
-	for _, e := range v.Stuck {
-		refusal.Locks = append(refusal.Locks, describeLock(e, nil))
+	for _, lock := range v.Stuck {
+		refusal.Locks = append(refusal.Locks, describeLock(lock, nil))
 	}
 	return refusal
 }
@@ -287,6 +290,7 @@ func (s *Site) readGroup(ctx context.Context, node lifecycle.Node) (group string
 	if node.XName != "" || !node.Role.InKubernetes() {
 		return cabinetOf(node.XName), nil
 	}
+
 	err = callWithTimeout(ctx, func(ctx context.Context) error {
 		known, err := s.Kube.Node(ctx, node.Name)
 		group = known.Labels[zoneLabel]

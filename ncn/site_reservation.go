@@ -15,7 +15,7 @@ import (
 // turn, and then for the run.
 type requester struct {
 	site    *Site // not fenced, because the fences themselves call the requester
-	spec    Spec  // of the job
+	spec    Spec  // the whole job's spec, not narrowed to the node
 	hold    *disruption.Hold
 	node    lifecycle.Node
 	subject disruption.Subject
@@ -32,7 +32,9 @@ func newRequester(site *Site, spec Spec, job string) *requester {
 }
 
 func (r *requester) setNode(node lifecycle.Node) {
-	r.node, r.subject.Node, r.subject.Role = node, node.Name, node.Role
+	r.node = node
+	r.subject.Node = node.Name
+	r.subject.Role = node.Role
 }
 
 // try makes one attempt to reserve the node. If the node would have to wait, try probes its health,
@@ -45,13 +47,14 @@ func (r *requester) try(ctx context.Context, need disruption.Need, unavailable [
 	}
 	req.Unavailable = unavailable
 	req.Degraded = r.health == nodeDegraded && r.probeHealth(ctx) == nodeDegraded
-	v, err := r.hold.Try(ctx, req)
+
+	verdict, err := r.hold.Try(ctx, req)
 	if err != nil {
-		return v, err
+		return verdict, err
 	}
-	waitsForOtherNodes := need == disruption.Capacity && v.Reason != "" && v.Holder == nil
+	waitsForOtherNodes := need == disruption.Capacity && verdict.Reason != "" && verdict.Holder == nil
 	if !waitsForOtherNodes || req.Degraded {
-		return v, nil
+		return verdict, nil
 	}
 
 	if r.health == nodeUnknown { // The API has recovered, so probe again before the node is refused.
@@ -63,7 +66,7 @@ func (r *requester) try(ctx context.Context, need disruption.Need, unavailable [
 	case nodeDegraded:
 		req.Degraded = true
 	default:
-		return v, nil
+		return verdict, nil
 	}
 	return r.hold.Try(ctx, req)
 }
@@ -106,6 +109,7 @@ func (r *requester) mayUncordonWithoutReservation(ctx context.Context) bool {
 	if !r.spec.Op.isOneOf(OpUncordon, OpUnlock) || r.spec.Force != "" {
 		return false
 	}
+
 	table, err := disruption.Read(ctx, r.site.lockStore())
 	if err != nil {
 		return false
@@ -127,13 +131,13 @@ func (r *requester) hasStalledFor(limit time.Duration) bool {
 
 // trackWait records how long the wait has been stalled on locks that no controller is working on.
 // It returns an error once waiting is pointless.
-func (r *requester) trackWait(v disruption.Verdict) error {
-	hasFailed := func(e disruption.Lock) bool { return e.End == disruption.Failed || e.End == disruption.Skipped }
+func (r *requester) trackWait(verdict disruption.Verdict) error {
+	hasFailed := func(lock disruption.Lock) bool { return lock.End == disruption.Failed || lock.End == disruption.Skipped }
 	switch {
-	case v.Stuck == nil:
+	case verdict.Stuck == nil:
 		r.stalledSince = time.Time{}
-	case slices.ContainsFunc(v.Stuck, hasFailed) || r.hasStalled():
-		return newDisruptionLimitError(v)
+	case slices.ContainsFunc(verdict.Stuck, hasFailed) || r.hasStalled():
+		return newDisruptionLimitError(verdict)
 	}
 	return nil
 }
@@ -165,16 +169,17 @@ func (r *requester) probeHealth(ctx context.Context) nodeHealth {
 // readNodeHealth queries the node, its BMC and the cluster. Probing the node alone is not enough,
 // because an unreachable node may still be in service.
 func (s *Site) readNodeHealth(ctx context.Context, node lifecycle.Node) nodeHealth {
-	now := prober{site: s, node: node, sources: fromBMC, isBrief: true}.probe(ctx).state()
-	if now.isWiped() || now.isOff() {
+	current := prober{site: s, node: node, sources: fromBMC, isBrief: true}.probe(ctx).state()
+	if current.isWiped() || current.isOff() {
 		return nodeDown
 	}
+
 	switch isUp, err := s.isUpInCluster(ctx, node); {
 	case err != nil:
 		return nodeUnknown
 	case isUp:
 		return nodeInService
-	case now.isUnreachable():
+	case current.isUnreachable():
 		return nodeDown
 	}
 	return nodeDegraded

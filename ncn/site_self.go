@@ -33,6 +33,7 @@ func (s *Site) checkNotJournalMember(ctx context.Context, op Op, nodes ...lifecy
 	for _, m := range members {
 		memberHosts = append(memberHosts, resolveNamesAndIPs(ctx, m.Name, m.Addrs...)...)
 	}
+
 	isMemberHost := func(host string) bool { return slices.Contains(memberHosts, host) }
 	for _, node := range nodes {
 		sharesEtcd := node.Role == lifecycle.Master && sharesEtcdMember(ctx, s.Etcd, members)
@@ -64,12 +65,14 @@ func sharesEtcdMember(ctx context.Context, cluster etcd.Cluster, members []journ
 func resolveNamesAndIPs(ctx context.Context, name string, addrs ...string) []string {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
+
 	names := []string{shortHostname(name)}
 	for _, addr := range addrs {
 		if host, _, err := net.SplitHostPort(addr); err == nil {
 			addr = host
 		}
 		addr = cmp.Or(strings.Trim(addr, "[]"), name)
+
 		ip, err := netip.ParseAddr(addr)
 		ips := []netip.Addr{ip}
 		if err != nil {

@@ -128,7 +128,7 @@ func isFieldSet(field reflect.Value) bool {
 }
 
 func (s Spec) checkValues() error {
-	hasActionsOrChecks := len(s.Actions)+len(s.Checks)+len(s.Waive) > 0 || s.Validate != nil
+	hasActionsOrChecks := len(s.Actions) > 0 || len(s.Checks) > 0 || len(s.Waive) > 0 || s.Validate != nil
 	switch {
 	case !slices.Contains([]lifecycle.Role{"", AnyRole, Master, Worker, Storage, Standalone}, s.Role):
 		return lifecycle.Invalid.Errorf("unknown role %.50q; use master, worker, storage, standalone or any", s.Role)
@@ -178,10 +178,7 @@ func (s Spec) checkImages() error {
 		for _, part := range []string{image.Path, image.Version} {
 			if !machine.IsSafeValue(part) { // no node could report the image as installed
 				return lifecycle.Invalid.Errorf(
-					"%.200q contains shell metacharacters, starts with a dash, or is too long; "+
-						"rename the image",
-					part,
-				)
+					"%.200q contains shell metacharacters, starts with a dash, or is too long; rename the image", part)
 			}
 		}
 	}
@@ -237,6 +234,7 @@ func (s Spec) describeImages() string {
 	add(s.Image, "")
 	add(s.WorkerImage, " for workers")
 	add(s.StorageImage, " for storage nodes")
+
 	switch {
 	case len(names) > 0, !s.Op.Rebuilds():
 		return strings.Join(names, ", ")
@@ -256,15 +254,21 @@ func (s Spec) ConfigurationFor(role lifecycle.Role) string {
 
 // narrowToNode returns the spec for one node's run.
 func (s Spec) narrowToNode(node lifecycle.Node) Spec {
-	s.Hosts, s.Role, s.Policy = []string{node.Name}, node.Role, rollout.Policy{}
+	s.Hosts = []string{node.Name}
+	s.Role = node.Role
+	s.Policy = rollout.Policy{}
 	s.Waive = s.waiversOf(node.Name)
 	s.setConsent(s.Consent[node.Name])
 	if len(s.ExpectedDisks) > 0 {
 		s.ExpectedDisks = map[string][]string{node.Name: s.ExpectedDisks[node.Name]}
 	}
+
 	if s.Op == OpUpgrade {
-		s.Image, s.Configuration = s.ImageFor(node.Role), s.ConfigurationFor(node.Role)
-		s.WorkerImage, s.StorageImage, s.StorageConfiguration = nil, nil, ""
+		s.Image = s.ImageFor(node.Role)
+		s.Configuration = s.ConfigurationFor(node.Role)
+		s.WorkerImage = nil
+		s.StorageImage = nil
+		s.StorageConfiguration = ""
 	}
 	if s.Op.Rebuilds() {
 		s.Op = OpRebuild
@@ -303,9 +307,9 @@ func (d *DrainArgs) policyOrDefault() kube.Policy {
 	return policy
 }
 
-func (d *DrainArgs) timeoutOrDefault(ofSite time.Duration) time.Duration {
+func (d *DrainArgs) timeoutOrDefault(siteTimeout time.Duration) time.Duration {
 	if d == nil || d.Timeout <= 0 {
-		return cmp.Or(max(ofSite, 0), 15*time.Minute)
+		return cmp.Or(max(siteTimeout, 0), 15*time.Minute)
 	}
 	return time.Duration(d.Timeout)
 }

@@ -37,7 +37,7 @@ type KubeState string
 const (
 	KubeMissing    KubeState = "missing"    // there is no Node object
 	KubeNotReady   KubeState = "not-ready"  // the Ready condition is not true; the node may also be cordoned
-	KubeCordoned   KubeState = "cordoned"   // see [NodeState].CordonedBy
+	KubeCordoned   KubeState = "cordoned"   // the node is unschedulable; [NodeState].CordonedBy says why
 	KubeUnverified KubeState = "unverified" // a taint keeps pods away until the node has passed its checks
 	KubeReady      KubeState = "ready"
 )
@@ -70,10 +70,10 @@ func (s state) isPartiallyRebuilt() bool { return s.System != "" && s.System != 
 
 func (s state) isBroken() bool { return s.isUnreachable() || s.isPartiallyRebuilt() }
 
-// serves reports whether the node may be in service.
-func (s state) serves() bool {
+// mayBeInService reports whether the node may be in service.
+func (s state) mayBeInService() bool {
 	return !s.isBroken() || s.Reachability == NodeAlive || s.Reachability == NodeForeign
 }
 
-// restartsAsItIs reports whether the node may be running, and its next boot keeps its system.
-func (s state) restartsAsItIs() bool { return !s.isOff() && !s.isWiped() && !s.Armed }
+// rebootKeepsSystem reports whether the node may be running, and its next boot keeps its system.
+func (s state) rebootKeepsSystem() bool { return !s.isOff() && !s.isWiped() && !s.Armed }

@@ -49,14 +49,16 @@ type observation struct {
 // probe queries the node, and each of the sources that the site has. The caller decides which of
 // the observation's errors matter.
 func (pr prober) probe(ctx context.Context) (seen observation) {
-	s, m := pr.site, pr.site.newMachine(pr.node)
+	s := pr.site
+	m := pr.site.newMachine(pr.node)
 	if pr.sources&fromInstaller != 0 && !isNil(s.Installer) {
 		seen.installerErr = pr.query(ctx, func(ctx context.Context) error {
 			status, err := pr.readInstallStatus(ctx)
-			if err == nil {
-				seen.next = status.Next
+			if err != nil {
+				return err
 			}
-			return err
+			seen.next = status.Next
+			return nil
 		})
 	}
 
@@ -67,10 +69,11 @@ func (pr prober) probe(ctx context.Context) (seen observation) {
 	if pr.sources&fromStore != 0 && !isNil(s.Backups) {
 		seen.storeErr = pr.query(ctx, func(ctx context.Context) error {
 			located, err := s.newBackup(m).LocateNodeFiles(ctx, seen.id)
-			if err == nil {
-				seen.files = &located
+			if err != nil {
+				return err
 			}
-			return err
+			seen.files = &located
+			return nil
 		})
 	}
 
@@ -91,7 +94,7 @@ func (pr prober) probe(ctx context.Context) (seen observation) {
 		seen.isListed = seen.isListed || err != nil
 	}
 
-	if now := seen.state(); pr.sources&fromCluster != 0 && now.isPartiallyRebuilt() && !now.isWiped() {
+	if current := seen.state(); pr.sources&fromCluster != 0 && current.isPartiallyRebuilt() && !current.isWiped() {
 		seen.isInUse = pr.mayGetWork(ctx, seen.id)
 	}
 	return seen
@@ -102,6 +105,7 @@ func (pr prober) mayGetWork(ctx context.Context, id machine.Identity) bool {
 	if !pr.node.Role.InKubernetes() || isNil(pr.site.Kube) {
 		return id.Ceph != ""
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, stateTimeout)
 	defer cancel()
 	n, err := pr.site.Kube.Node(ctx, pr.node.Name)
@@ -139,6 +143,7 @@ func (pr prober) isListedAsRunning(ctx context.Context, recorded kube.NodeSnapsh
 			return status.Up && status.OSDs > 0, err
 		})
 	}
+
 	if err := pr.site.requireTransports(viaKube); err != nil {
 		return false, err
 	}
@@ -148,6 +153,7 @@ func (pr prober) isListedAsRunning(ctx context.Context, recorded kube.NodeSnapsh
 	if errors.Is(err, lifecycle.NotFound) {
 		return false, nil
 	}
+
 	isReady, _ := n.Ready()
 	belongsToOldSystem := !kubenode.HasLostLabels(kube.NodeSnapshot{UID: n.UID, Annotations: n.Annotations}, recorded)
 	wasReturned := kubenode.WasRecreated(n.Annotations) && !n.Unschedulable

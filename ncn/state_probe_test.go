@@ -124,7 +124,7 @@ func TestProbeTellsADeadNodeFromAnUnreachableOne(t *testing.T) {
 			now := newReadyFixture(tt.changes).probeState(t.Context())
 
 			require.Equal(t, tt.reach, now.Reachability)
-			require.Equal(t, tt.serves, now.serves())
+			require.Equal(t, tt.serves, now.mayBeInService())
 			require.Equal(t, tt.seemsAlive, now.seemsAlive())
 		})
 	}
@@ -216,7 +216,7 @@ func TestRestartKeepsOnlyARunningDisarmedSystem(t *testing.T) {
 
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			require.Equal(t, tt.want, newReadyFixture(tt.changes).probeState(t.Context()).restartsAsItIs())
+			require.Equal(t, tt.want, newReadyFixture(tt.changes).probeState(t.Context()).rebootKeepsSystem())
 		})
 	}
 }

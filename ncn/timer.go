@@ -63,6 +63,7 @@ func (t Timer) Run(ctx context.Context, opts ...lifecycle.Option) (TimerResult, 
 	if err != nil {
 		return TimerResult{}, wrapRefusal(err, "")
 	}
+
 	err = c.run(ctx)
 	c.addBlockedAdvice(ctx, err)
 	c.result.Waiting = WaitingNodes(c.last)
@@ -73,8 +74,8 @@ func (t Timer) Run(ctx context.Context, opts ...lifecycle.Option) (TimerResult, 
 			// Keep the last job, because the next call reads the waiting nodes from it.
 			before = timewindow.Earlier(before, c.last.Began)
 		}
-		_, unpruned := journal.Prune(ctx, t.Site.Journal, before)
-		err = joinFailures(err, unpruned)
+		_, pruneErr := journal.Prune(ctx, t.Site.Journal, before)
+		err = joinFailures(err, pruneErr)
 	}
 	return c.result, lifecycle.Wrap(c.incompleteIfChanged(err), "")
 }
@@ -108,16 +109,15 @@ func (c *timerCall) incompleteIfChanged(err error) error {
 // [job.Service.Preview].
 func (t Timer) Preview(ctx context.Context, opts ...job.PreviewOption) (job.Preview, error) {
 	c, err := t.newCall(ctx, nil)
-	if err == nil {
-		err = cmp.Or(c.checkNotPaused(), c.checkNoOpenJob())
-	}
-	if err == nil {
-		err = c.previewUnlocks(ctx)
-	}
 	if err != nil {
 		c.addBlockedAdvice(ctx, err)
 		return job.Preview{}, wrapRefusal(err, "")
 	}
+	if err := c.previewPreconditions(ctx); err != nil {
+		c.addBlockedAdvice(ctx, err)
+		return job.Preview{}, wrapRefusal(err, "")
+	}
+
 	p, err := c.jobs.Preview(ctx, c.Spec, opts...)
 	if errors.Is(err, errNothingToDo) {
 		return job.Preview{}, nil
@@ -125,8 +125,13 @@ func (t Timer) Preview(ctx context.Context, opts ...job.PreviewOption) (job.Prev
 	return p, err
 }
 
-// previewUnlocks returns a [TimerBlockedError] unless Run could unlock all failed nodes.
-func (c *timerCall) previewUnlocks(ctx context.Context) error {
+// previewPreconditions returns an error unless Run would reach a new job: no job of the timer is paused
+// or open, and all failed nodes could be unlocked. It sets c.broken, but changes no node.
+func (c *timerCall) previewPreconditions(ctx context.Context) error {
+	if err := cmp.Or(c.checkNotPaused(), c.checkNoOpenJob()); err != nil {
+		return err
+	}
+
 	table, err := disruption.Read(ctx, c.Site.lockStore())
 	if err != nil {
 		return err
@@ -144,7 +149,7 @@ const errNothingToDo = lifecycle.Sentinel("no node needs the work")
 type timerCall struct {
 	Timer
 	jobs   *job.Service
-	open   []job.Status // of this timer
+	open   []job.Status // the timer's open jobs
 	last   job.Status   // the timer's newest job, or zero
 	result TimerResult
 	broken []disruption.BrokenWorkload
@@ -157,6 +162,7 @@ func (t Timer) newCall(ctx context.Context, opts []lifecycle.Option) (*timerCall
 	if t.Spec.Op == OpReboot {
 		t.Spec.If = cmp.Or(t.Spec.If, RebootRequired)
 	}
+
 	missing := t.Site.requireTransports(viaInventory, viaExec, viaJournal)
 	if err := cmp.Or(missing, t.Site.requireLocks(), t.check()); err != nil {
 		return nil, err
@@ -173,7 +179,8 @@ func (t Timer) newCall(ctx context.Context, opts []lifecycle.Option) (*timerCall
 	}
 
 	definition := Definition(t.Site)
-	definition.Resolve, definition.Preview = c.resolve, c.preview
+	definition.Resolve = c.resolve
+	definition.Preview = c.preview
 	c.jobs = job.New(t.Site.Journal, job.Define(definition)).With(opts...)
 	c.jobs.PollInterval = t.Site.PollInterval
 	return c, c.readJobs(ctx)
@@ -198,20 +205,24 @@ func (t Timer) check() error {
 // fitPolicyToWindow replaces the policy's windows with a deadline at the end of the current window,
 // so that no job spans two windows.
 func (c *timerCall) fitPolicyToWindow() error {
-	p, now := &c.Spec.Policy, c.Site.currentTime()
+	p := &c.Spec.Policy
+	now := c.Site.currentTime()
 	c.result.WindowClosed = !p.MayStartAt(now)
+
 	var windows timewindow.Set
 	for _, w := range p.Windows {
 		if err := windows.Add(timewindow.Window(w)); err != nil {
 			return err
 		}
 	}
+
 	if _, opens := windows.IsOpenAt(windows.ClosesAfter(now)); p.Waves.Soak > 0 && !opens.IsZero() {
 		if length := windows.ClosesAfter(opens).Sub(opens); length > 0 && time.Duration(p.Waves.Soak) >= length {
 			return lifecycle.Invalid.Errorf("the soak of %v does not fit into a window of %v; shorten it",
 				p.Waves.Soak, length)
 		}
 	}
+
 	if !c.result.WindowClosed {
 		p.NotAfter = timewindow.Earlier(p.NotAfter, windows.ClosesAfter(now)).UTC()
 	}
@@ -237,6 +248,7 @@ func (c *timerCall) readJobs(ctx context.Context) (err error) {
 				s.ID, TimerLabel, c.Name)
 		}
 	}
+
 	newest, err := c.jobs.List(ctx, job.Filter{Labels: c.labels(), Limit: 1})
 	if len(newest) > 0 {
 		c.last = newest[0]
@@ -287,11 +299,11 @@ func (c *timerCall) run(ctx context.Context) error {
 	return c.execute(ctx, id)
 }
 
-func (c *timerCall) unlock(ctx context.Context, e disruption.Lock, waive Waivers) error {
-	if err := c.Site.autoUnlock(ctx, e, waive); err != nil {
+func (c *timerCall) unlock(ctx context.Context, lock disruption.Lock, waive Waivers) error {
+	if err := c.Site.autoUnlock(ctx, lock, waive); err != nil {
 		return err
 	}
-	c.result.Unlocked = append(c.result.Unlocked, e.Node)
+	c.result.Unlocked = append(c.result.Unlocked, lock.Node)
 	return nil
 }
 
@@ -352,7 +364,7 @@ func (c *timerCall) finishInterruptedJob(ctx context.Context, s job.Status) erro
 		return err
 	}
 	err := c.execute(ctx, s.ID)
-	i = slices.IndexFunc(c.result.Jobs, func(now job.Status) bool { return now.ID == s.ID })
+	i = slices.IndexFunc(c.result.Jobs, func(ran job.Status) bool { return ran.ID == s.ID })
 	if i < 0 || c.result.Jobs[i].State == lifecycle.StateOpen {
 		return err
 	}
@@ -388,14 +400,15 @@ func (c *timerCall) execute(ctx context.Context, id string) error {
 
 	reading, cancel := context.WithTimeout(context.WithoutCancel(ctx), stateTimeout)
 	defer cancel()
-	s, unread := c.jobs.Get(reading, id)
-	if unread != nil {
-		return cmp.Or(err, unread)
+	s, getErr := c.jobs.Get(reading, id)
+	if getErr != nil {
+		return cmp.Or(err, getErr)
 	}
 	c.result.Jobs = append(c.result.Jobs, s)
 	if !s.Began.Before(c.last.Began) {
 		c.last = s
 	}
+
 	if s.State == lifecycle.StateOpen {
 		return cmp.Or(checkJobNotPaused(s), err)
 	}
@@ -418,22 +431,27 @@ func (c *timerCall) resolve(ctx context.Context, spec *Spec) (JobFacts, error) {
 	if err := c.checkNotOvertaken(ctx); err != nil {
 		return b.exportFacts(), wrapRefusal(err, "")
 	}
-	if err == nil && len(b.members) == 0 {
-		err = errNothingToDo
+	if err != nil {
+		return b.exportFacts(), wrapRefusal(err, "")
 	}
-	return b.exportFacts(), wrapRefusal(err, "")
+
+	if len(b.members) == 0 {
+		return b.exportFacts(), wrapRefusal(errNothingToDo, "")
+	}
+	return b.exportFacts(), nil
 }
 
 // preview implements [job.Definition].Preview.
 func (c *timerCall) preview(ctx context.Context, spec *Spec, report job.ReportPlan) (JobFacts, job.Prediction, error) {
 	spec.Policy.NotAfter = time.Time{} // the preview describes a call within the window
 	b, details, err := resolveTimerJob(ctx, c.Site, *spec, c.last, c.broken, report)
-	if err == nil && b.isIdle {
-		err = errNothingToDo
-	}
 	if err != nil {
 		return JobFacts{}, job.Prediction{}, wrapRefusal(err, "")
 	}
+	if b.isIdle {
+		return JobFacts{}, job.Prediction{}, wrapRefusal(errNothingToDo, "")
+	}
+
 	*spec = b.spec
 	return b.exportFacts(), job.Prediction{
 		Spec: b.spec, Details: details, Judge: details.judge, Deferred: details.listDeferred(),

@@ -111,23 +111,23 @@ func (c *timerCall) checkNodesAreVerified(
 		return err
 	}
 
-	for _, e := range table.Locks {
-		if isPoweredOffByOperator(e) && table.Holder(e.Node) == nil {
-			_ = autoUnlock(ctx, e, nil) // if this fails, the node only counts against the limit
+	for _, lock := range table.Locks {
+		if isPoweredOffByOperator(lock) && table.Holder(lock.Node) == nil {
+			_ = autoUnlock(ctx, lock, nil) // if this fails, the node only counts against the limit
 		}
-		if !c.Site.isAbandonedUnverified(ctx, table, e) {
+		if !c.Site.isAbandonedUnverified(ctx, table, lock) {
 			continue
 		}
 
-		waive, err := c.findWorkloadWaiver(ctx, e)
+		waive, err := c.findWorkloadWaiver(ctx, lock)
 		if err != nil {
 			return err
 		}
-		if err = c.checkConditionHasEnded(ctx, e); err == nil {
-			err = autoUnlock(ctx, e, waive)
+		if err := c.checkConditionHasEnded(ctx, lock); err != nil {
+			return cmp.Or(ctx.Err(), newUnverifiedError(lock.Job, lock.Node, err))
 		}
-		if err != nil {
-			return cmp.Or(ctx.Err(), newUnverifiedError(e.Job, e.Node, err))
+		if err := autoUnlock(ctx, lock, waive); err != nil {
+			return cmp.Or(ctx.Err(), newUnverifiedError(lock.Job, lock.Node, err))
 		}
 	}
 
@@ -140,8 +140,8 @@ func (c *timerCall) checkNodesAreVerified(
 // checkConditionHasEnded repeats the check that the timer's condition no longer holds, which is the
 // only check that a lock does not list as pending. Otherwise each call would unlock the node, and
 // reboot it again.
-func (c *timerCall) checkConditionHasEnded(ctx context.Context, e disruption.Lock) error {
-	runs, err := c.Site.loadRuns(ctx, e.Runs...)
+func (c *timerCall) checkConditionHasEnded(ctx context.Context, lock disruption.Lock) error {
+	runs, err := c.Site.loadRuns(ctx, lock.Runs...)
 	hasFailed := runs.lastAttempt(checkStepID(checkCondition, NextNode)).Outcome == lifecycle.OutcomeFailed
 	if !hasFailed || c.Spec.If == "" {
 		return err
@@ -149,12 +149,13 @@ func (c *timerCall) checkConditionHasEnded(ctx context.Context, e disruption.Loc
 	return conditionHasEnded(ctx, Task{site: c.Site, Spec: c.Spec, Node: runs[len(runs)-1].facts.Node})
 }
 
-// checkNoLockIsLost detects a failed node by its cordon or taint, in case somebody has deleted the
-// lock table.
+// checkNoLockIsLost detects a failed node by its cordon or taint, in case the lock table was
+// deleted.
 func (c *timerCall) checkNoLockIsLost(ctx context.Context, before disruption.Table) error {
 	if isNil(c.Site.Kube) {
 		return nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
 	nodes, err := c.Site.Kube.Nodes(ctx)
@@ -162,10 +163,10 @@ func (c *timerCall) checkNoLockIsLost(ctx context.Context, before disruption.Tab
 		if !kubenode.HasCordonOrTaintOfRun(n) || before.Lock(n.Name) != nil {
 			continue
 		}
-		switch now, err := disruption.Read(ctx, c.Site.lockStore()); {
+		switch current, err := disruption.Read(ctx, c.Site.lockStore()); {
 		case err != nil:
 			return err
-		case now.Lock(n.Name) == nil:
+		case current.Lock(n.Name) == nil:
 			return &TimerBlockedError{
 				Node:   n.Name,
 				Reason: "was cordoned or tainted by a run, but has no maintenance lock",
@@ -185,6 +186,7 @@ func (c *timerCall) checkNodesWithoutLock(ctx context.Context) error {
 	if !isTimerJob {
 		return nil
 	}
+
 	b := f.newBatch(c.Site, c.last.ID, spec)
 	for _, h := range c.last.Hosts {
 		if h.State == job.HostFailed && !rollout.IsJobPhase(h.Name) {
@@ -219,6 +221,7 @@ func (c *timerCall) checkLastWave(ctx context.Context, b batch) error {
 	if err := c.checkSoakIsOver(); err != nil {
 		return err
 	}
+
 	done, err := b.listDoneNodes(ctx)
 	if err != nil {
 		return err

@@ -34,11 +34,12 @@ func (c *timerCall) findBrokenWorkloads(
 		}
 	}
 
-	for _, e := range table.Locks {
-		if e.Stage != disruption.Returned || !e.Role.InKubernetes() || !c.Site.isAbandonedUnverified(ctx, table, e) {
+	for _, lock := range table.Locks {
+		if lock.Stage != disruption.Returned || !lock.Role.InKubernetes() || !c.Site.isAbandonedUnverified(ctx, table, lock) {
 			continue
 		}
-		unrecovered, err := c.listUnrecoveredOfLock(ctx, e)
+
+		unrecovered, err := c.listUnrecoveredOfLock(ctx, lock)
 		if err != nil {
 			return nil, err
 		}
@@ -46,12 +47,12 @@ func (c *timerCall) findBrokenWorkloads(
 			if containsWorkload(broken, w) {
 				continue
 			}
-			failedOn, err := c.findFailureWithoutUpdate(ctx, e, w)
+			failedOn, err := c.findFailureWithoutUpdate(ctx, lock, w)
 			if err != nil {
 				return nil, err
 			}
 			if failedOn != "" {
-				broken = append(broken, disruption.BrokenWorkload{Workload: w, Node: e.Node, FailedOn: failedOn})
+				broken = append(broken, disruption.BrokenWorkload{Workload: w, Node: lock.Node, FailedOn: failedOn})
 			}
 		}
 	}
@@ -69,15 +70,15 @@ func (c *timerCall) recordBrokenWorkloads(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if len(before.BrokenWorkloads)+len(c.broken) == 0 {
+	if len(before.BrokenWorkloads) == 0 && len(c.broken) == 0 {
 		return nil
 	}
 
-	_, err = disruption.Update(ctx, c.Site.lockStore(), c.Name, func(r *disruption.Table) error {
+	_, err = disruption.Update(ctx, c.Site.lockStore(), c.Name, func(table *disruption.Table) error {
 		wasChecked := func(b disruption.BrokenWorkload) bool {
 			return containsWorkload(before.BrokenWorkloads, b.Workload) || containsWorkload(c.broken, b.Workload)
 		}
-		r.BrokenWorkloads = append(slices.DeleteFunc(r.BrokenWorkloads, wasChecked), c.broken...)
+		table.BrokenWorkloads = append(slices.DeleteFunc(table.BrokenWorkloads, wasChecked), c.broken...)
 		return nil
 	})
 	return err
@@ -95,15 +96,15 @@ func (c *timerCall) listUnrecovered(
 	return workload.Baseline{Workloads: workloads}.ListUnrecovered(ctx, c.Site.Kube, node, c.Site.newStability())
 }
 
-func (c *timerCall) listUnrecoveredOfLock(ctx context.Context, e disruption.Lock) ([]workload.Workload, error) {
-	baseline, _ := workload.Unpack(e.Work) // the attempt to unlock the node reports a damaged lock
-	return c.listUnrecovered(ctx, e.Node, baseline.Workloads...)
+func (c *timerCall) listUnrecoveredOfLock(ctx context.Context, lock disruption.Lock) ([]workload.Workload, error) {
+	baseline, _ := workload.Unpack(lock.Work) // the attempt to unlock the node reports a damaged lock
+	return c.listUnrecovered(ctx, lock.Node, baseline.Workloads...)
 }
 
 // findFailureWithoutUpdate returns a node without the update on which a pod of w is failing, or "".
 func (c *timerCall) findFailureWithoutUpdate(
 	ctx context.Context,
-	e disruption.Lock,
+	lock disruption.Lock,
 	w workload.Workload,
 ) (string, error) {
 	placement, err := w.Locate(ctx, c.Site.Kube, c.Site.newStability())
@@ -111,7 +112,7 @@ func (c *timerCall) findFailureWithoutUpdate(
 		return "", err
 	}
 	for _, node := range placement.Failing {
-		if c.isMissingUpdate(ctx, e, node) {
+		if c.isMissingUpdate(ctx, lock, node) {
 			return node, nil
 		}
 	}
@@ -121,17 +122,17 @@ func (c *timerCall) findFailureWithoutUpdate(
 // isMissingUpdate reports whether a node still needs the timer's work and has not been changed
 // since the failed node first needed it. The second condition matters because a node may have the
 // update, and need the work for a newer one. It returns false when in doubt.
-func (c *timerCall) isMissingUpdate(ctx context.Context, e disruption.Lock, node string) bool {
-	since := e.Since
-	failedJob, err := c.jobs.Get(ctx, e.Job)
+func (c *timerCall) isMissingUpdate(ctx context.Context, lock disruption.Lock, node string) bool {
+	since := lock.Since
+	failedJob, err := c.jobs.Get(ctx, lock.Job)
 	switch {
 	case err == nil:
 		since = failedJob.Began
-	case node == e.Node: // its run is pruned, or in another journal
+	case node == lock.Node: // its run is pruned, or in another journal
 		return false
 	}
 	for _, waiting := range WaitingNodes(failedJob) {
-		if waiting.Node == e.Node {
+		if waiting.Node == lock.Node {
 			since = waiting.Since
 		}
 	}
@@ -146,8 +147,12 @@ func (c *timerCall) isMissingUpdate(ctx context.Context, e disruption.Lock, node
 			ids = append(ids, head.Run)
 		}
 	}
+
 	runs, err := c.Site.loadRuns(ctx, ids...)
-	return err == nil && !runs.hasChangedNode() && !runs.hasBegunAnyAction() && c.needsWork(ctx, node)
+	if err != nil {
+		return false
+	}
+	return !runs.hasChangedNode() && !runs.hasBegunAnyAction() && c.needsWork(ctx, node)
 }
 
 func (c *timerCall) needsWork(ctx context.Context, node string) bool {
@@ -164,15 +169,16 @@ func (c *timerCall) needsWork(ctx context.Context, node string) bool {
 // findWorkloadWaiver returns the waiver with which a lock's node may be unlocked, or nil. All of
 // the node's unrecovered workloads must be known to be broken, and brokenWorkloadDelay must have
 // passed.
-func (c *timerCall) findWorkloadWaiver(ctx context.Context, e disruption.Lock) (Waivers, error) {
-	if e.Stage != disruption.Returned || len(c.broken) == 0 {
+func (c *timerCall) findWorkloadWaiver(ctx context.Context, lock disruption.Lock) (Waivers, error) {
+	if lock.Stage != disruption.Returned || len(c.broken) == 0 {
 		return nil, nil
 	}
-	runs, err := c.Site.loadRuns(ctx, e.Runs...)
+
+	runs, err := c.Site.loadRuns(ctx, lock.Runs...)
 	if err != nil {
 		return nil, err
 	}
-	failedAt := e.Since
+	failedAt := lock.Since
 	for _, run := range runs {
 		if opOfKind(run.Kind) != OpUnlock { // the timer's own attempts do not restart the delay
 			failedAt = run.Updated
@@ -182,7 +188,7 @@ func (c *timerCall) findWorkloadWaiver(ctx context.Context, e disruption.Lock) (
 		return nil, nil
 	}
 
-	unrecovered, err := c.listUnrecoveredOfLock(ctx, e)
+	unrecovered, err := c.listUnrecoveredOfLock(ctx, lock)
 	if err != nil {
 		return nil, err
 	}

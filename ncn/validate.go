@@ -36,6 +36,7 @@ func (a *ValidateArgs) validate() error {
 			"validate has timeout %v and once %v: set a positive timeout, or once, not both",
 			a.Timeout, a.Once)
 	}
+
 	for i, name := range a.Suites {
 		switch {
 		case !suiteNamePattern.MatchString(name):
@@ -51,11 +52,11 @@ func (a *ValidateArgs) validate() error {
 var suiteNamePattern = regexp.MustCompile(`^[a-z0-9][a-z0-9-]{0,99}$`)
 
 // retryWindow returns how long failed suites are retried.
-func (a ValidateArgs) retryWindow(ofSite time.Duration) time.Duration {
+func (a ValidateArgs) retryWindow(siteTimeout time.Duration) time.Duration {
 	if a.Once {
 		return 0
 	}
-	return cmp.Or(time.Duration(a.Timeout), max(ofSite, 0), time.Hour)
+	return cmp.Or(time.Duration(a.Timeout), max(siteTimeout, 0), time.Hour)
 }
 
 // Tester runs test suites on nodes, and must be safe for concurrent use. It may gain methods before
@@ -154,7 +155,8 @@ func (*ValidationError) ErrorType() string { return "ncn.ValidationError" }
 
 // Error lists up to five failed tests, and the suites that could not run.
 func (e *ValidationError) Error() string {
-	failed, total := e.Report.Failed(), 0
+	failed := e.Report.Failed()
+	total := 0
 	var parts []string
 	for _, s := range e.Report.Suites {
 		total += len(s.Tests)
@@ -210,6 +212,7 @@ func (e *ValidationError) UnmarshalJSON(text []byte) error {
 	if e.Report == nil {
 		return nil
 	}
+
 	for i, s := range e.Report.Suites {
 		if s.Problem != "" {
 			e.Report.Suites[i].Err = errors.New(s.Problem)

@@ -62,9 +62,7 @@ func (s *Site) checkNothingMandatoryIsWaived(w Waivers) error {
 	for _, entry := range s.allScopes() {
 		if entry.waiver != Waivable && w.hasWaiver(entry.name) {
 			return lifecycle.Invalid.Errorf(
-				"%s is mandatory and cannot be waived; fix the cause of its failure",
-				entry.name,
-			)
+				"%s is mandatory and cannot be waived; fix the cause of its failure", entry.name)
 		}
 	}
 	return nil
@@ -82,9 +80,7 @@ func (w Waivers) validate() error {
 	for _, name := range slices.Sorted(maps.Keys(w)) {
 		if !isReason(w[name]) {
 			return lifecycle.Invalid.Errorf(
-				"the waiver of %.100q needs a reason of at most 500 bytes; specify one",
-				name,
-			)
+				"the waiver of %.100q needs a reason of at most 500 bytes; specify one", name)
 		}
 	}
 	return nil
