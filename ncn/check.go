@@ -251,7 +251,6 @@ func (c Check) wait(ctx context.Context, t Task) error {
 
 			// The error of an interrupted attempt must not hide the previous failure.
 			wasInterrupted := ctx.Err() != nil || errors.Is(failure, lifecycle.Canceled)
-
 			if !wasInterrupted || isUnfit(failure) {
 				last = failure
 			}

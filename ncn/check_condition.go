@@ -58,7 +58,7 @@ func (s *Site) conditionCommand(name, node string) (lifecycle.Command, error) {
 }
 
 // checkHasCondition returns NotFound if the site is missing the spec's condition, because nothing
-// that a job has recorded may be silently dropped.
+// that a job has recorded may be silently dropped (invariant I19).
 func (s *Site) checkHasCondition(spec Spec) error {
 	if spec.If == "" {
 		return nil

@@ -30,12 +30,12 @@ const (
 // that protect quorum and disks are not listed here, because they are step preconditions.
 func (s *Site) builtInChecks() (table []Check) {
 	var (
-		inKubernetes = []lifecycle.Role{lifecycle.Master, lifecycle.Worker}
-		serviceTimeout     = s.Timeouts.stepTimeouts().ForServices()
-		podTimeout         = serviceTimeout + s.minReady()
-		hasKube      = !isNil(s.Kube)
-		hasGates     = s.HasLocks() && !isNil(s.Exec)
-		hasTests     = !isNil(s.Platform.Tests)
+		inKubernetes   = []lifecycle.Role{lifecycle.Master, lifecycle.Worker}
+		serviceTimeout = s.Timeouts.stepTimeouts().ForServices()
+		podTimeout     = serviceTimeout + s.minReady()
+		hasKube        = !isNil(s.Kube)
+		hasGates       = s.HasLocks() && !isNil(s.Exec)
+		hasTests       = !isNil(s.Platform.Tests)
 	)
 	const (
 		helpForPods  = "Inspect the listed pods with kubectl describe. Repair them, then continue the job."
@@ -53,8 +53,13 @@ func (s *Site) builtInChecks() (table []Check) {
 	}
 
 	add(hasKube, Check{
-		Name: "kured", Roles: inKubernetes, Waiver: Waivable, Timeout: serviceTimeout, Run: kuredIsAbsent, ClusterWide: true,
-		Summary: "kured is not running in the cluster",
+		Name:        "kured",
+		Roles:       inKubernetes,
+		Waiver:      Waivable,
+		Timeout:     serviceTimeout,
+		Run:         kuredIsAbsent,
+		ClusterWide: true,
+		Summary:     "kured is not running in the cluster",
 		Help: "Remove kured, as docs/guides/migrate-from-kured.md describes. " +
 			"If kured cannot reboot a node now, waive this check.",
 	}, Disruption)
@@ -205,9 +210,9 @@ func staticPodsAreBack(ctx context.Context, t Task) error {
 }
 
 // daemonSetsAreBack may let a node be uncordoned before its DaemonSet pods are stable. This is the
-// one exception to the rule that all checks pass before the uncordon. A DaemonSet may need a
-// pod that is pinned to the node, as SPIRE's agent needs its server, and that pod needs the
-// uncordon. The same check follows the uncordon, and cordons the node again if it fails.
+// one exception to the rule that all checks pass before the uncordon (invariant I20). A DaemonSet
+// may need a pod that is pinned to the node, as SPIRE's agent needs its server, and that pod needs
+// the uncordon. The same check follows the uncordon, and cordons the node again if it fails.
 func daemonSetsAreBack(ctx context.Context, t Task) error {
 	err := t.checkResidentPods(ctx, t.work.CheckDaemonSets)
 	if isUnfit(err) && t.postponeForPinnedPod(ctx) {

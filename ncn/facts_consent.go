@@ -177,7 +177,8 @@ func (b consentBasis) isStillUnreachable(current consentEvidence) bool {
 		return false
 	}
 
-	isUnusedOwnPermit := current.ownsPermit() && current.permit.Unreachable && !current.permit.MayHaveErased(current.identity)
+	isUnusedOwnPermit := current.ownsPermit() && current.permit.Unreachable &&
+		!current.permit.MayHaveErased(current.identity)
 	return current.permit.Serial <= b.SerialAtConsent || isUnusedOwnPermit
 }
 

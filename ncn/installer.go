@@ -43,7 +43,9 @@ type Installer interface {
 	Admit(context.Context, InstallOrder) error
 }
 
-func (s *Site) requiresAdmission() bool { return !isNil(s.Installer) && s.Installer.RequiresAdmission() }
+func (s *Site) requiresAdmission() bool {
+	return !isNil(s.Installer) && s.Installer.RequiresAdmission()
+}
 
 // StampFile identifies an installation at a site without [Platform].IdentityFile. Its three lines
 // are the [InstallOrder] ID, the image's Path and the image's Version.

@@ -140,7 +140,8 @@ func (s *Site) isInstalledBy(ctx context.Context, id, host string) bool {
 		return false
 	}
 
-	observed := s.observeNode(ctx, node, func() error { return nil }) // a different store would have no permit of this job
+	acceptAnyStore := func() error { return nil } // a different store would have no permit of this job
+	observed := s.observeNode(ctx, node, acceptAnyStore)
 	p := observed.permit
 	hasOtherSystem := observed.state.Reachability == NodeReachable && p.IsReplacedBy(observed.id)
 	isUnrecorded := p.Job == id && p.AwaitsInstallation() && p.HasBooted && hasOtherSystem

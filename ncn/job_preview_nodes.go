@@ -231,7 +231,10 @@ func (n *NodePreview) addDrainBlockers(pods []kube.PodPrediction, mayDefer bool)
 	needsAttention := func(p kube.PodPrediction) bool { return p.NeedsAttention }
 	if i := slices.IndexFunc(n.UnevictablePods, needsAttention); i >= 0 {
 		first := n.UnevictablePods[i]
-		cause := &kube.UnevictableError{Pods: []kube.PodRef{first.Pod}, Reason: first.Pod.String() + ": " + first.Reason}
+		cause := &kube.UnevictableError{
+			Pods:   []kube.PodRef{first.Pod},
+			Reason: first.Pod.String() + ": " + first.Reason,
+		}
 		n.DrainBlocked = mayDefer
 		n.stuckDrain = fmt.Errorf("%w: %w", kubenode.ErrDrainBlocked, cause)
 	}

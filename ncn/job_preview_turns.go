@@ -149,7 +149,8 @@ func (b batch) wouldEndLock(ctx context.Context, lock disruption.Lock) bool {
 	if b.site.isSkippedInJob(ctx, lock) {
 		lock.End = disruption.Skipped
 	}
-	return !lock.Counts() || slices.Contains(hostsOf(b.members), lock.Node) || b.site.checkCanAutoUnlock(ctx, lock, nil) == nil
+	return !lock.Counts() || slices.Contains(hostsOf(b.members), lock.Node) ||
+		b.site.checkCanAutoUnlock(ctx, lock, nil) == nil
 }
 
 // checkHasRoom returns Precondition if a reboot of the node would wait for a job, or would be

@@ -96,7 +96,8 @@ func (b batch) checkNoOtherJobHasFailed(ctx context.Context) error {
 	table, err := disruption.Read(ctx, b.site.lockStore())
 	for _, lock := range table.Locks {
 		if lock.Job != b.job && b.site.isAbandonedUnverified(ctx, table, lock) {
-			return lifecycle.Precondition.Errorf("%s has not passed its checks since job %s; repair it", lock.Node, lock.Job)
+			return lifecycle.Precondition.Errorf(
+				"%s has not passed its checks since job %s; repair it", lock.Node, lock.Job)
 		}
 	}
 	return err

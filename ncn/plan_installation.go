@@ -50,7 +50,8 @@ func (p *planner) checkUpgradeHasImage() error {
 	f := p.facts
 	outline := p.outline()
 	id := p.inspected
-	if f.JobOp != OpUpgrade || p.spec.Image != nil || !outline.Erases || f.State.isBroken() || p.earlier.hasChangedNode() {
+	upgradesWithoutImage := f.JobOp == OpUpgrade && p.spec.Image == nil
+	if !upgradesWithoutImage || !outline.Erases || f.State.isBroken() || p.earlier.hasChangedNode() {
 		return nil
 	}
 

@@ -76,7 +76,9 @@ func (t target) readBootID(ctx context.Context, pending []disruption.PendingItem
 }
 
 func hasItemOfOtherBoot(pending []disruption.PendingItem, bootID string) bool {
-	return slices.ContainsFunc(pending, func(item disruption.PendingItem) bool { return item.Boot != "" && item.Boot != bootID })
+	return slices.ContainsFunc(pending, func(item disruption.PendingItem) bool {
+		return item.Boot != "" && item.Boot != bootID
+	})
 }
 
 // awaitsLaterOperation reports whether the node is between two single-node operations of a rebuild.
@@ -97,7 +99,7 @@ func (t target) isRunOfDisruption(id string) bool {
 }
 
 // endsCordon reports whether the plan removes the node's cordon when it returns the node to service
-// (I8). A drain's cordon outlasts a reboot, and an operator's cordon outlasts everything.
+// (invariant I8). A drain's cordon outlasts a reboot, and an operator's cordon outlasts everything.
 func (t target) endsCordon(n kube.Node) bool {
 	switch {
 	case t.isRunOfDisruption(kube.CordonedBy(n)):

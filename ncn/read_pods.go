@@ -15,7 +15,7 @@ import (
 )
 
 // This file adds the files of a node's static pods to its backup and lists those that a new
-// installation would be missing (I24).
+// installation would be missing (invariant I24).
 
 // readEarlierPodFiles returns the static pods in this installation's last backup, or else in the
 // backup that it was restored from.

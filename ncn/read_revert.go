@@ -8,8 +8,9 @@ import (
 	"github.com/ncnkit/lifecycle/backup"
 )
 
-// This file lists what a node loses by going back to an older backup (I24): the later writes to its
-// volumes, and the consistency of directories that were copied while they were in use.
+// This file lists what a node loses by going back to an older backup (invariant I24): the later
+// writes to its volumes, and the consistency of directories that were copied while they were in
+// use.
 
 // findRevertTime returns the time of the backup that an unreachable node's volumes revert to, or
 // zero if they lose no writes.

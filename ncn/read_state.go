@@ -5,7 +5,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// chooseProbeSources returns the node states that the plan accepts, and the sources that it may depend on.
+// chooseProbeSources returns the node states that the plan accepts, and the sources that it may
+// depend on.
 func chooseProbeSources(spec Spec, f planFacts) (demand nodeDemand, queried sources) {
 	op := spec.Op
 	demand = op.row().node

@@ -18,7 +18,7 @@ import (
 )
 
 // This file finds the files that are neither backed up, nor disposable, nor part of another loss
-// (I24).
+// (invariant I24).
 
 // unknownData is the subject of the loss for an incomplete or missing scan.
 const unknownData = "unknown"

@@ -178,7 +178,7 @@ func (n nodeComponents) beginFinishing(r *runbook) {
 }
 
 // cordonAgainBeforeJoin cordons and taints a partially rebuilt node that an operator has
-// uncordoned. It would otherwise get pods as soon as it joins (I20).
+// uncordoned. It would otherwise get pods as soon as it joins (invariant I20).
 func cordonAgainBeforeJoin(r *runbook) {
 	k := r.facts.Kube
 	isUncordoned := k.WasRead && !k.Cordoned && k.CordonedByRun == ""

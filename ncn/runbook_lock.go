@@ -262,7 +262,8 @@ func (r *runbook) describeOpenFinalSteps(ctx context.Context) string {
 	return ""
 }
 
-// checkNothingIsPending keeps a node from returning to service while it has pending items (I20).
+// checkNothingIsPending keeps a node from returning to service while it has pending items
+// (invariant I20).
 func (r *runbook) checkNothingIsPending(ctx context.Context) error {
 	if r.reservation == nil || lifecycle.InDryRun(ctx) {
 		return nil

@@ -17,7 +17,9 @@ import (
 func (f planFacts) hasNewPodsCheck() bool { return indexByName(f.PlatformChecks, checkNewPods) >= 0 }
 
 func (f planFacts) hasPendingProbe() bool {
-	return slices.ContainsFunc(f.pendingItems(), func(item disruption.PendingItem) bool { return item.Name == checkNewPods })
+	return slices.ContainsFunc(f.pendingItems(), func(item disruption.PendingItem) bool {
+		return item.Name == checkNewPods
+	})
 }
 
 func describeProbeRefusal(err error) string { return printable.SanitizeLine(err.Error(), 1000) }

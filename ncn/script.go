@@ -122,7 +122,8 @@ func (s Script) bindToTask(t Task) (script.OnNode, error) {
 		WaitUntilUp: waitUntilUp,
 		Timeout:     cmp.Or(s.Timeout, defaultActionTimeout),
 		Key: func(ctx context.Context) string {
-			if execution, ok := lifecycle.ExecutionFrom(ctx); ok && t.Phase.runsInService() { // runs once per disruption
+			execution, isInRun := lifecycle.ExecutionFrom(ctx)
+			if isInRun && t.Phase.runsInService() { // runs once per disruption
 				return execution.Run
 			}
 			followsBoot := t.Phase == Restored || t.Phase == Booted

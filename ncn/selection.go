@@ -350,7 +350,7 @@ func (s *Site) findCheck(recorded selected) (Check, bool) {
 }
 
 // checkHasAll returns NotFound unless the site has each action and check that is not waived,
-// because nothing that a job has recorded may be silently dropped (I19).
+// because nothing that a job has recorded may be silently dropped (invariant I19).
 func (s *Site) checkHasAll(recorded selection, waivers Waivers) error {
 	var missing, names []string
 	actions := s.allActions()

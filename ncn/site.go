@@ -16,10 +16,8 @@ import (
 	"github.com/ncnkit/lifecycle/internal/randid"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/kube"
-	"github.com/ncnkit/lifecycle/ncn/internal/gate"
 	"github.com/ncnkit/lifecycle/ncn/internal/kubenode"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
-	"github.com/ncnkit/lifecycle/ncn/internal/step"
 	"github.com/ncnkit/lifecycle/power"
 )
 
@@ -158,42 +156,6 @@ func (s *Site) BackupOptionsOf(node lifecycle.Node) []backup.Option {
 // and command allowlists. The scripts are constant, and read their arguments from standard input.
 func Scripts() map[string]string { return machine.Scripts() }
 
-// Host is a node of a site, and the target of an operation.
-//
-// An operation on a Host runs as a single-node job. Its errors carry a [lifecycle.StateError] with
-// the job ID and state. A refused operation has changed nothing; once the node has changed, a
-// failed precondition is reported as [lifecycle.Incomplete].
-type Host struct {
-	Name string
-	site *Site
-}
-
-// Host returns the named node without doing I/O. Operations reject an unknown name.
-func (s *Site) Host(name string) Host { return Host{Name: name, site: s} }
-
-// Site returns the host's site. In a [Task] or an [InstallOrder], its Power, Kube, Etcd and Backups
-// clients check the run's lease before each write.
-func (h Host) Site() *Site { return h.site }
-
-// Exec runs a command on the node. In a step, it first calls [lifecycle.CheckLease] unless the
-// command is ReadOnly.
-func (h Host) Exec(ctx context.Context, cmd lifecycle.Command) (lifecycle.Result, error) {
-	node, err := h.resolveNode(ctx)
-	if err != nil {
-		return lifecycle.Result{}, lifecycle.Wrap(err, h.Name)
-	}
-
-	if !cmd.ReadOnly {
-		cmd.Fenced = true
-		if err := lifecycle.CheckLease(ctx); err != nil {
-			return lifecycle.Result{}, lifecycle.Wrap(err, h.Name)
-		}
-	}
-
-	out, err := h.site.runner().Run(ctx, node, cmd)
-	return out, lifecycle.Wrap(err, node.Name)
-}
-
 // Hosts looks up nodes by name or alias, in the given order. An empty list or a duplicate is
 // Invalid, and an unknown name is NotFound.
 func (s *Site) Hosts(ctx context.Context, names ...string) ([]Host, error) {
@@ -206,7 +168,7 @@ func (s *Site) Hosts(ctx context.Context, names ...string) ([]Host, error) {
 }
 
 // checkHostsNonEmptyUnique rejects duplicates and an empty selection, which never means all nodes
-// (I10).
+// (invariant I10).
 func checkHostsNonEmptyUnique(names []string) error {
 	if len(names) == 0 {
 		return lifecycle.Invalid.Errorf("no node is named; name each node: an empty list never means all")
@@ -381,14 +343,6 @@ func describeUnavailable(all []lifecycle.Node, known []kube.Node) (out []lifecyc
 	return out
 }
 
-func (s *Site) settleTime() time.Duration { return cmp.Or(max(s.SettleTime, 0), 5*time.Second) }
-
-func (s *Site) minReady() time.Duration {
-	return cmp.Or(max(s.Timeouts.MinReady, 0), 12*s.settleTime())
-}
-
-func (s *Site) pollInterval() time.Duration { return cmp.Or(max(s.PollInterval, 0), step.DefaultPoll) }
-
 func (s *Site) currentTime() time.Time {
 	if s.Now != nil {
 		return s.Now().UTC()
@@ -456,72 +410,4 @@ func (s *Site) selectHosts(ctx context.Context, selector string) (hosts []string
 		return nil, lifecycle.NotFound.Errorf("no node matches %.200q; see kubectl get nodes --show-labels", selector)
 	}
 	return hosts, nil
-}
-
-// Timeouts limit how long runs wait. Zero selects the default, and a negative value is Invalid. A
-// timeout in a [Spec] takes precedence.
-type Timeouts struct {
-	// Boot limits each stage of a boot: fetching the boot script, coming up, and becoming healthy.
-	// Default: 30 minutes.
-	Boot time.Duration
-	// Install limits an installation that is not preceded by a wipe. Default: 1 hour.
-	Install time.Duration
-	// Drain limits the eviction of a node's pods. Default: 15 minutes.
-	Drain time.Duration
-	// Capacity limits the wait for another worker that can take the pods. Default: 1 hour.
-	Capacity time.Duration
-	// Services limits each wait for Ceph, databases, pods, and systemd and platform services.
-	// Default: 20 minutes, or 15 for platform services and Postgres switchovers.
-	Services time.Duration
-	// MinReady is how long DaemonSet pods and static pods must stay ready, and systemd services
-	// must keep running, to pass their checks. Default: 12 times [Site].SettleTime, or 60 seconds.
-	MinReady time.Duration
-	// Configuration limits each wait for configuration management, such as CFS. Default: 4 hours.
-	Configuration time.Duration
-	// Validation is how long failed tests are retried. Default: 1 hour.
-	Validation time.Duration
-	// Outage limits the total time for which a run waits for services, such as Kubernetes, that go
-	// down after its node was erased. The run then stops and can be resumed. A step that is making
-	// a change is not interrupted, and keeps its own timeout. Default: 24 hours.
-	Outage time.Duration
-}
-
-func (t Timeouts) bootTimeout() time.Duration { return cmp.Or(max(t.Boot, 0), step.BootTimeout) }
-
-func (t Timeouts) installTimeout() time.Duration { return cmp.Or(max(t.Install, 0), time.Hour) }
-
-func (t Timeouts) outageTimeout() time.Duration { return cmp.Or(max(t.Outage, 0), 24*time.Hour) }
-
-func (t Timeouts) stepTimeouts() step.Timeouts {
-	return step.Timeouts{Capacity: t.Capacity, Services: t.Services}
-}
-
-// WaitUntilUp waits until the node has been up for 6 times [Site.SettleTime]. Call it after a
-// command that may restart the node.
-//
-// Errors: Timeout (after [Timeouts.Boot]), Invalid, NotFound.
-func (h Host) WaitUntilUp(ctx context.Context) error {
-	node, err := h.resolveNode(ctx)
-	if err != nil && lifecycle.KindOf(err).Temporary() { // The inventory may run on the restarting node.
-		err = lifecycle.Wait(ctx, "the inventory", h.site.pollInterval(), h.site.Timeouts.bootTimeout(),
-			func(ctx context.Context) (bool, string, error) {
-				node, err = h.resolveNode(ctx)
-				return err == nil, "", err
-			})
-	}
-	if err != nil {
-		return lifecycle.Wrap(err, h.Name)
-	}
-
-	gates := newFencedSite(h.site).newSafetyGates(nil)
-	err = gates.WaitUpAfterChange(ctx, node, new(gate.Uptime), h.site.Timeouts.bootTimeout())
-	return lifecycle.Wrap(err, h.Name)
-}
-
-// resolveNode looks up the host's node, after checking that the site can run commands.
-func (h Host) resolveNode(ctx context.Context) (lifecycle.Node, error) {
-	if err := cmp.Or(h.checkSiteUsable(), h.site.requireTransports(viaExec)); err != nil {
-		return lifecycle.Node{}, err
-	}
-	return h.site.findNode(ctx, h.Name)
 }

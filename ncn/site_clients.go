@@ -70,7 +70,7 @@ func (s *Site) newSafetyGates(drain *DrainArgs) gate.Cluster {
 }
 
 // newFencedSite returns a copy of the site whose transports check the run's lease before each write
-// (I6). A field that holds a nil pointer becomes nil.
+// (invariant I6). A field that holds a nil pointer becomes nil.
 func newFencedSite(s *Site) *Site {
 	fenced := *s
 	fenced.Exec = wrapTransportIfSet(fenced.Exec, nil)

@@ -132,7 +132,9 @@ func (r *requester) hasStalledFor(limit time.Duration) bool {
 // trackWait records how long the wait has been stalled on locks that no controller is working on.
 // It returns an error once waiting is pointless.
 func (r *requester) trackWait(verdict disruption.Verdict) error {
-	hasFailed := func(lock disruption.Lock) bool { return lock.End == disruption.Failed || lock.End == disruption.Skipped }
+	hasFailed := func(lock disruption.Lock) bool {
+		return lock.End == disruption.Failed || lock.End == disruption.Skipped
+	}
 	switch {
 	case verdict.Stuck == nil:
 		r.stalledSince = time.Time{}

@@ -110,7 +110,6 @@ func (c *timerCall) incompleteIfChanged(err error) error {
 func (t Timer) Preview(ctx context.Context, opts ...job.PreviewOption) (job.Preview, error) {
 	c, err := t.newCall(ctx, nil)
 	if err != nil {
-		c.addBlockedAdvice(ctx, err)
 		return job.Preview{}, wrapRefusal(err, "")
 	}
 	if err := c.previewPreconditions(ctx); err != nil {
@@ -125,8 +124,8 @@ func (t Timer) Preview(ctx context.Context, opts ...job.PreviewOption) (job.Prev
 	return p, err
 }
 
-// previewPreconditions returns an error unless Run would reach a new job: no job of the timer is paused
-// or open, and all failed nodes could be unlocked. It sets c.broken, but changes no node.
+// previewPreconditions returns an error unless Run would reach a new job: no job of the timer is
+// paused or open, and all failed nodes could be unlocked. It sets c.broken, but changes no node.
 func (c *timerCall) previewPreconditions(ctx context.Context) error {
 	if err := cmp.Or(c.checkNotPaused(), c.checkNoOpenJob()); err != nil {
 		return err

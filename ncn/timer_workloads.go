@@ -35,7 +35,8 @@ func (c *timerCall) findBrokenWorkloads(
 	}
 
 	for _, lock := range table.Locks {
-		if lock.Stage != disruption.Returned || !lock.Role.InKubernetes() || !c.Site.isAbandonedUnverified(ctx, table, lock) {
+		if lock.Stage != disruption.Returned || !lock.Role.InKubernetes() ||
+			!c.Site.isAbandonedUnverified(ctx, table, lock) {
 			continue
 		}
 

@@ -1,0 +1,158 @@
+package ncn
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/disruption"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/ncn/internal/kubenode"
+)
+
+// This file lists the unavailable nodes that the scheduler counts against a job's limits.
+
+// listUnavailable implements [rollout.Rollout.Unavailable]. It returns the nodes that are
+// unavailable for other reasons, plus the job's own nodes whose locks have no owner, so that those
+// go first. The other locks are counted when a node is reserved.
+func (ts *turns) listUnavailable(ctx context.Context) ([]lifecycle.Disruption, error) {
+	return ts.mergeWithLockTable(ctx, func(ctx context.Context) ([]lifecycle.Disruption, error) {
+		out, err := ts.batch.site.UnavailableNodes(ctx)
+		return append(out, ts.listUnreachable(ctx, ts.batch.spec.Hosts)...), err
+	})
+}
+
+// listStillUnavailable implements [rollout.Rollout.StillUnavailable].
+func (ts *turns) listStillUnavailable(ctx context.Context, hosts []string) ([]lifecycle.Disruption, error) {
+	return ts.mergeWithLockTable(ctx, func(ctx context.Context) ([]lifecycle.Disruption, error) {
+		out, err := ts.batch.site.listUnavailableAmong(ctx, hosts)
+		return append(out, ts.listUnreachable(ctx, hosts)...), err
+	})
+}
+
+// listUnreachable probes the job's standalone nodes among hosts, because no cluster tracks them.
+func (ts *turns) listUnreachable(ctx context.Context, hosts []string) []lifecycle.Disruption {
+	isStandalone := map[string]bool{}
+	for _, m := range ts.batch.members {
+		isStandalone[m.Host] = m.Role == lifecycle.Standalone
+	}
+	hosts = slices.DeleteFunc(slices.Clone(hosts), func(host string) bool { return !isStandalone[host] })
+
+	site := ts.batch.site
+	return slices.Concat(mapParallel(hosts, func(host string) []lifecycle.Disruption {
+		node, err := site.findNode(ctx, host)
+		if errors.Is(err, lifecycle.NotFound) { // retired
+			return nil
+		}
+		if err == nil && site.acceptsLogin(ctx, node) {
+			return nil
+		}
+		return []lifecycle.Disruption{{Host: host, Reason: "unreachable"}}
+	})...)
+}
+
+// mergeWithLockTable returns the result of list without the nodes that the lock table already
+// counts. It adds the job's own idle locks, and skipped standalone hosts.
+func (ts *turns) mergeWithLockTable(
+	ctx context.Context, list func(context.Context) ([]lifecycle.Disruption, error),
+) ([]lifecycle.Disruption, error) {
+	site := ts.batch.site
+	before, _ := disruption.Read(ctx, site.lockStore()) // reserve reports the error
+	out, err := list(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	table := before
+	if slices.ContainsFunc(out, func(d lifecycle.Disruption) bool { return !before.Counts(d.Host) }) {
+		table, _ = disruption.Read(ctx, site.lockStore())
+	}
+
+	expectsDrains := ts.batch.expectsDrainedNodes(table, out)
+	var listed []lifecycle.Disruption
+	isListed := map[string]bool{}
+	for _, d := range out {
+		lock := table.Lock(d.Host)
+		isOwn := ts.hasIdleLock(table, d.Host)
+		isRemoved := lock != nil && !lock.Counts() && d.Reason == notInKubernetes
+		if isRemoved {
+			continue
+		}
+		isCountedByTable := before.Counts(d.Host) || table.Counts(d.Host)
+		if isCountedByTable && !isOwn {
+			continue
+		}
+
+		if isOwn && slices.Contains(lock.Runs, d.By) {
+			d = ts.batch.describeOwnLock(*lock)
+		}
+		isExpectedDrain := expectsDrains && table.Drain(d.Host) != nil
+		if isExpectedDrain || ts.batch.takesCordonBack(ctx, d) {
+			d.By = "" // so that the job neither defers the node nor waits for it
+		}
+		listed = append(listed, d)
+		isListed[d.Host] = true
+	}
+
+	for _, lock := range table.Locks {
+		isOwn := ts.hasIdleLock(table, lock.Node) && lock.Counts()
+		// A skipped worker counts by its cordon. A standalone host has only its lock.
+		isSkippedHost := lock.Role == lifecycle.Standalone && !table.Counts(lock.Node) &&
+			!site.isRetired(ctx, lock.Node)
+		isOut := isOwn || isSkippedHost
+		if isOut && !isListed[lock.Node] {
+			listed = append(listed, ts.batch.describeOwnLock(lock))
+		}
+	}
+	return listed, nil
+}
+
+// takesCordonBack reports whether the job has left the rebuild of a node unfinished, and a forced
+// unlock has kept the node cordoned since. Only a rebuild ends that cordon: see target.endsCordon.
+func (b batch) takesCordonBack(ctx context.Context, d lifecycle.Disruption) bool {
+	isUnlocked := kubenode.IsForcedUnlock(d.By) && slices.Contains(b.spec.Hosts, d.Host)
+	if !isUnlocked || !b.spec.Op.Rebuilds() || isNil(b.site.Journal) {
+		return false
+	}
+	status, _ := job.New(b.site.Journal).Get(ctx, b.job) // without the journal, the job leaves the node alone
+	runs, _ := b.site.loadRuns(ctx, runsOf(findHost(status.Hosts, d.Host))...)
+	return runs.hasChangedNode()
+}
+
+// expectsDrainedNodes reports whether the request repeats a drain, or names only drained nodes.
+// Other jobs skip a drained node, because an operator may be working on it.
+func (b batch) expectsDrainedNodes(table disruption.Table, unavailable []lifecycle.Disruption) bool {
+	if b.timer != nil {
+		return false
+	}
+	isUndrained := func(host string) bool {
+		isUnavailable := slices.ContainsFunc(unavailable, func(d lifecycle.Disruption) bool { return d.Host == host })
+		return !isUnavailable || table.Drain(host) == nil
+	}
+	return b.spec.Op == OpDrain || !slices.ContainsFunc(b.spec.Hosts, isUndrained)
+}
+
+// hasIdleLock reports whether one of the job's nodes has a lock that no other job is working on.
+func (ts *turns) hasIdleLock(table disruption.Table, node string) bool {
+	holder := table.Holder(node)
+	isHeldByOtherJob := holder != nil && holder.Job != ts.batch.job
+	return ts.byHost[node].isNode() && table.Lock(node) != nil && !isHeldByOtherJob
+}
+
+// describeOwnLock describes the lock on one of the job's nodes. It sets By if the job has to wait
+// for the node instead of repairing it.
+func (b batch) describeOwnLock(lock disruption.Lock) lifecycle.Disruption {
+	d := lifecycle.Disruption{Host: lock.Node, Reason: "left out of service by job " + lock.Job}
+	if lock.Job == b.job {
+		return d
+	}
+
+	isPartiallyRebuilt := lock.Rebuilds && lock.Stage == disruption.Changed
+	needsOtherOp := isPartiallyRebuilt && !b.spec.Op.Rebuilds()
+	if lock.MayRunAction() || needsOtherOp {
+		d.By = "job " + lock.Job
+		d.Reason = "left unfinished"
+	}
+	return d
+}
