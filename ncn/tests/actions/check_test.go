@@ -59,25 +59,34 @@ func TestCheckWaitsAndShowsItsBlocker(t *testing.T) {
 }
 
 func TestFailedCheckAtEachMoment(t *testing.T) {
-	for _, op := range []ncn.Op{ncn.OpMaintain, ncn.OpReboot, ncn.OpRebuild} {
+	tests := map[ncn.CheckStage]struct {
+		wantErr                   lifecycle.Kind
+		wantFlashed, wantCordoned bool
+	}{
+		ncn.Planning:   {wantErr: lifecycle.Denied}, // only the later stages retry until the timeout
+		ncn.Disruption: {wantErr: lifecycle.Timeout},
+		ncn.Shutdown:   {wantErr: lifecycle.Timeout},
+		ncn.Return:     {wantErr: lifecycle.Timeout, wantFlashed: true, wantCordoned: true},
+		ncn.NextNode:   {wantErr: lifecycle.Timeout, wantFlashed: true},
+	}
+	wantPowerOns := map[ncn.Op]int{ncn.OpMaintain: 0, ncn.OpReboot: 1, ncn.OpRebuild: 1}
+
+	for op := range wantPowerOns {
 		for _, stage := range op.CheckStages() {
 			rig.Subtest(t, fmt.Sprint(op, " ", stage), threeWorkers(), func(t *testing.T, f *rig.Fixture) {
+				tt := tests[stage]
 				p := newProgram(f)
 				p.addAction("flash", ncn.Drained)
 				p.addCheck("health", stage)
 				p.setFailing("health")
-				kind := lifecycle.Timeout
-				if stage == ncn.Planning {
-					kind = lifecycle.Denied
-				}
 
-				require.ErrorIs(t, p.runJob(newSpec(op, worker)), kind)
+				require.ErrorIs(t, p.runJob(newSpec(op, worker)), tt.wantErr)
 				recorded := p.takeRecorded()
-				require.Equal(t, stage == ncn.Return || stage == ncn.NextNode, slices.Contains(recorded, "flash"))
-				require.Equal(t, stage == ncn.Return, f.IsCordoned(worker))
+				require.Equal(t, tt.wantFlashed, slices.Contains(recorded, "flash"), recorded)
+				require.Equal(t, tt.wantCordoned, f.IsCordoned(worker))
 
-				require.ErrorIs(t, p.continueJob(), kind, "the check runs again")
-				require.Equal(t, stage == ncn.Return, f.IsCordoned(worker))
+				require.ErrorIs(t, p.continueJob(), tt.wantErr, "the check runs again")
+				require.Equal(t, tt.wantCordoned, f.IsCordoned(worker))
 
 				p.stopFailing()
 				require.NoError(t, p.continueJob())
@@ -85,16 +94,22 @@ func TestFailedCheckAtEachMoment(t *testing.T) {
 				flashes := slices.DeleteFunc(recorded, func(s string) bool { return s != "flash" })
 				require.Len(t, flashes, 1)
 				require.False(t, f.IsCordoned(worker))
-				require.Equal(t, op != ncn.OpMaintain, p.countPowerOns() == 1)
+				require.Equal(t, wantPowerOns[op], p.countPowerOns())
 			})
 		}
 	}
 }
 
 func TestOnlyACheckBeforeTheNextNodeIgnoresTheBudget(t *testing.T) {
-	wantSecondNode := map[ncn.CheckStage]job.HostState{ncn.Disruption: job.HostDone, ncn.NextNode: job.HostWaiting}
+	tests := map[ncn.CheckStage]struct {
+		wantJob        lifecycle.State
+		wantSecondNode job.HostState
+	}{
+		ncn.Disruption: {wantJob: lifecycle.StateDeferred, wantSecondNode: job.HostDone},
+		ncn.NextNode:   {wantJob: lifecycle.StateFailed, wantSecondNode: job.HostWaiting},
+	}
 
-	for stage, want := range wantSecondNode {
+	for stage, tt := range tests {
 		rig.Subtest(t, string(stage), threeWorkers(), func(t *testing.T, f *rig.Fixture) {
 			p := newProgram(f)
 			p.addCheck("osds", stage).Run = func(_ context.Context, task ncn.Task) error { return p.record(task.Node.Name) }
@@ -104,10 +119,10 @@ func TestOnlyACheckBeforeTheNextNodeIgnoresTheBudget(t *testing.T) {
 
 			err := p.runJob(spec)
 
-			require.Equal(t, stage == ncn.NextNode, lifecycle.StateOf(err) == lifecycle.StateFailed, "%v", err)
+			require.Equal(t, tt.wantJob, lifecycle.StateOf(err), "%v", err)
 			status, err := f.Jobs().Get(t.Context(), jobID)
 			require.NoError(t, err)
-			require.Equal(t, want, status.Hosts[1].State)
+			require.Equal(t, tt.wantSecondNode, status.Hosts[1].State)
 			require.False(t, f.IsCordoned("ncn-w001"))
 		})
 	}
@@ -115,8 +130,16 @@ func TestOnlyACheckBeforeTheNextNodeIgnoresTheBudget(t *testing.T) {
 
 // A check has passed, the owner is interrupted, and the node's health changes meanwhile.
 func TestCheckIsAskedAgainAfterAnInterruption(t *testing.T) {
+	tests := map[ncn.CheckStage]struct {
+		wantCordoned bool
+		wantPowerOns int
+	}{
+		ncn.Disruption: {wantCordoned: false, wantPowerOns: 0},
+		ncn.Return:     {wantCordoned: true, wantPowerOns: 1},
+	}
+
 	for _, op := range []ncn.Op{ncn.OpReboot, ncn.OpRebuild} {
-		for _, stage := range []ncn.CheckStage{ncn.Disruption, ncn.Return} {
+		for stage, tt := range tests {
 			rig.Subtest(t, fmt.Sprint(op, " ", stage), threeWorkers(), func(t *testing.T, f *rig.Fixture) {
 				p := newProgram(f)
 				p.addCheck("health", stage)
@@ -126,8 +149,8 @@ func TestCheckIsAskedAgainAfterAnInterruption(t *testing.T) {
 				p.setFailing("health")
 				require.ErrorIs(t, p.execute(), lifecycle.Timeout)
 
-				require.Equal(t, stage == ncn.Return, f.IsCordoned(worker))
-				require.Equal(t, stage == ncn.Return, p.countPowerOns() == 1)
+				require.Equal(t, tt.wantCordoned, f.IsCordoned(worker))
+				require.Equal(t, tt.wantPowerOns, p.countPowerOns())
 			})
 		}
 	}
@@ -208,14 +231,16 @@ func TestGatesAskTheChecks(t *testing.T) {
 
 func TestCheckScript(t *testing.T) {
 	tests := map[string]struct {
-		on, runsOn string
-		status     int
-		want       error
+		on, runsOn    string
+		status        int
+		want          error
+		wantCordoned  bool
+		wantUnchanged bool
 	}{
 		"passes":          {runsOn: "ncn-w001", status: exitOK, want: nil},
 		"on another node": {on: "ncn-w003", runsOn: "ncn-w003", status: exitOK, want: nil},
-		"fails":           {runsOn: "ncn-w001", status: exitFailure, want: lifecycle.Timeout},
-		"missing program": {runsOn: "ncn-w001", status: exitNotFound, want: lifecycle.Invalid},
+		"fails":           {runsOn: "ncn-w001", status: exitFailure, want: lifecycle.Timeout, wantCordoned: true},
+		"missing program": {runsOn: "ncn-w001", status: exitNotFound, want: lifecycle.Invalid, wantUnchanged: true},
 	}
 
 	for name, tt := range tests {
@@ -230,8 +255,8 @@ func TestCheckScript(t *testing.T) {
 			require.ErrorIs(t, err, tt.want)
 			wantCall := "check.gpu on " + tt.runsOn + ": ncn-w001 count=4"
 			require.Equal(t, []string{wantCall}, slices.Compact(p.takeRecorded()))
-			require.Equal(t, tt.status == exitFailure, f.IsCordoned(worker))
-			require.Equal(t, tt.status == exitNotFound, len(f.Calls()) == 0, "refused before any change")
+			require.Equal(t, tt.wantCordoned, f.IsCordoned(worker))
+			require.Equal(t, tt.wantUnchanged, len(f.Calls()) == 0, "changes: %v", f.Calls())
 		})
 	}
 }
@@ -307,7 +332,7 @@ func TestEveryDisruptionAsksForOtherDVSAndISCSIServers(t *testing.T) {
 				serve(f.Cluster, worker)
 				if op == ncn.OpPowerOff || op == ncn.OpPowerCycle {
 					require.NoError(t, ncn.Drain(t.Context(), f.Site.Host(worker)))
-					time.Sleep(10 * time.Minute)
+					time.Sleep(10 * time.Minute) // until the evicted pods run elsewhere
 				}
 				boot := f.Machine(worker).BootID()
 
@@ -328,7 +353,7 @@ func TestContinueAfterACheckBeforeTheNextNodeTakesNothingOut(t *testing.T) {
 			p.addAction("flash", ncn.Drained)
 			p.addCheck("osds", ncn.NextNode)
 			p.setFailing("osds")
-			require.Error(t, p.runJob(newSpec(op, worker)))
+			rig.RequireFailedCheck(t, p.runJob(newSpec(op, worker)), "osds")
 
 			p.stopFailing()
 			p.takeRecorded()

@@ -22,64 +22,79 @@ import (
 
 // Each action fails once. No action that has succeeded is repeated, and the node boots once.
 func TestContinueRepeatsOnlyTheFailedAction(t *testing.T) {
-	tests := []struct {
-		op   ncn.Op
-		node string
-	}{
-		{ncn.OpMaintain, worker},
-		{ncn.OpReboot, worker},
-		{ncn.OpRebuild, worker},
-		{ncn.OpUpgrade, worker},
-		{ncn.OpReboot, master},
-		{ncn.OpRebuild, master},
-		{ncn.OpReboot, storageNode},
-		{ncn.OpRebuild, storageNode},
+	type testCase struct {
+		op             ncn.Op
+		node           string
+		wantGeneration int
+		wantPowerOns   int
+	}
+	onWorker := []testCase{
+		{op: ncn.OpMaintain, node: worker, wantGeneration: rig.NeverReinstalled, wantPowerOns: 0},
+		{op: ncn.OpReboot, node: worker, wantGeneration: rig.NeverReinstalled, wantPowerOns: 1},
+		{op: ncn.OpRebuild, node: worker, wantGeneration: rig.ReinstalledOnce, wantPowerOns: 1},
+		{op: ncn.OpUpgrade, node: worker, wantGeneration: rig.ReinstalledOnce, wantPowerOns: 1},
+	}
+	onOtherRoles := []testCase{
+		{op: ncn.OpReboot, node: master, wantGeneration: rig.NeverReinstalled, wantPowerOns: 1},
+		{op: ncn.OpRebuild, node: master, wantGeneration: rig.ReinstalledOnce, wantPowerOns: 1},
+		{op: ncn.OpReboot, node: storageNode, wantGeneration: rig.NeverReinstalled, wantPowerOns: 1},
+		{op: ncn.OpRebuild, node: storageNode, wantGeneration: rig.ReinstalledOnce, wantPowerOns: 1},
+	}
+	wantAfterFailureIn := map[ncn.Phase]struct{ isOn, isCordoned bool }{
+		ncn.BeforeJob:        {isOn: true},
+		ncn.BeforeDisruption: {isOn: true},
+		ncn.Drained:          {isOn: true, isCordoned: true},
+		ncn.Off:              {isOn: false, isCordoned: true},
+		ncn.Restored:         {isOn: true, isCordoned: true},
+		ncn.Join:             {isOn: true, isCordoned: true},
+		ncn.Booted:           {isOn: true, isCordoned: true},
+		ncn.AfterJob:         {isOn: true},
 	}
 
-	for _, tt := range tests {
-		if level.IsQuick() && tt.node != worker {
-			continue
-		}
-
+	for _, tt := range level.Sample(onWorker, slices.Concat(onWorker, onOtherRoles)) {
 		phases := phasesOf(tt.op, tt.node)
 		for i, failed := range phases {
-			disruptedPhases := []ncn.Phase{ncn.Drained, ncn.Off, ncn.Restored, ncn.Join, ncn.Booted}
-			isDuringDisruption := slices.Contains(disruptedPhases, failed)
-			if tt.node != worker && !isDuringDisruption {
-				continue
+			want := wantAfterFailureIn[failed]
+			if tt.node != worker && !want.isCordoned {
+				continue // the worker covers the phases before and after the disruption
 			}
+
 			name := fmt.Sprint(tt.op, " ", tt.node, " ", failed)
 			rig.Subtest(t, name, layoutFor(tt.node), func(t *testing.T, f *rig.Fixture) {
 				p := newProgram(f)
-				var names []string
+				var actions []string
 				for _, phase := range phases {
-					names = append(names, p.addAction(string(phase), phase).Name)
+					p.addAction(string(phase), phase)
+					actions = append(actions, string(phase))
 				}
-				p.setFailing(string(failed))
+				wantFirst, wantContinued := actions[:i+1], actions[i:]
+				if tt.node == storageNode && failed == ncn.Drained {
+					// A storage node has no cordon, so it is in service again after this failure.
+					wantContinued = append([]string{string(ncn.BeforeDisruption)}, wantContinued...)
+				}
 
+				p.setFailing(string(failed))
 				require.ErrorIs(t, p.runJob(newSpec(tt.op, tt.node)), lifecycle.Denied)
 
-				require.Equal(t, names[:i+1], p.takeRecorded())
-				require.Equal(t, failed != ncn.Off, p.isOn(tt.node), "the node is on")
+				require.Equal(t, wantFirst, p.takeRecorded())
+				require.Equal(t, want.isOn, p.isOn(tt.node), "the node is on")
 				if _, exists := f.Kubernetes().Node(tt.node); exists {
-					require.Equal(t, isDuringDisruption, f.IsCordoned(tt.node), "the node is cordoned")
+					require.Equal(t, want.isCordoned, f.IsCordoned(tt.node), "the node is cordoned")
 				}
 
 				p.stopFailing()
 				require.NoError(t, p.continueJob())
-				if tt.node == storageNode && failed == ncn.Drained {
-					i-- // without a cordon, the node was in service again, so BeforeDisruption repeats
-				}
-				require.Equal(t, names[i:], p.takeRecorded())
+
+				require.Equal(t, wantContinued, p.takeRecorded())
 				require.False(t, f.IsCordoned(tt.node))
-				require.Equal(t, tt.op.Rebuilds(), f.Machine(tt.node).Generation() == 2)
-				require.Equal(t, tt.op != ncn.OpMaintain, p.countPowerOns() == 1)
+				require.Equal(t, tt.wantGeneration, f.Machine(tt.node).Generation())
+				require.Equal(t, tt.wantPowerOns, p.countPowerOns())
 			})
 		}
 	}
 }
 
-// The owner dies before or after any durable write.
+// The owner dies before or after any durable write, and another owner finishes the job.
 func TestOneShotActionsRunOnceAcrossKills(t *testing.T) {
 	want := []string{
 		"before-job",
@@ -89,61 +104,93 @@ func TestOneShotActionsRunOnceAcrossKills(t *testing.T) {
 		"booted ncn-w002",
 		"after-job",
 	}
-	// killAtWrite kills the owner at that write (0 is never), and lets another owner finish the
-	// job.
-	killAtWrite := func(t *testing.T, kill int, before bool) (writes int) {
-		rig.Run(t, threeWorkers(), func(t *testing.T, f *rig.Fixture) {
-			p := newProgram(f)
-			once := func(task ncn.Task) []lifecycle.Step {
-				name := strings.TrimSpace(task.Name + " " + task.Node.Name)
-				return []lifecycle.Step{{
-					Effect: lifecycle.OneShot,
-					Done:   func(context.Context) (bool, error) { return slices.Contains(p.recorded, name), nil },
-					Do:     func(context.Context) error { return p.record(name) },
-				}}
-			}
-			for _, phase := range []ncn.Phase{ncn.BeforeJob, ncn.Drained, ncn.Booted, ncn.AfterJob} {
-				p.addAction(string(phase), phase).Do = ncn.Steps(once)
-			}
-			p.submit(newSpec(ncn.OpMaintain, "ncn-w001", "ncn-w002"))
 
-			ctx, die := context.WithCancel(t.Context())
-			defer die()
-			first := f.Journal().Process("first")
-			site := *f.Site
-			site.Journal = first
-			var mu sync.Mutex
-			f.Journal().OnAppend(func(isBefore bool, _ journal.Lease, _ journal.Record) error {
-				mu.Lock()
-				defer mu.Unlock()
-				if isBefore {
-					writes++
-				}
-				if writes == kill && isBefore == before {
-					first.Kill()
-					die()
-				}
-				return nil
+	var writes int
+	rig.Run(t, threeWorkers(), func(t *testing.T, f *rig.Fixture) {
+		p := submitJobWithOneShotActions(f)
+		writes = p.executeUntilKilled(killPoint{})
+
+		require.NoError(t, p.execute())
+		require.Equal(t, want, p.takeRecorded())
+		require.False(t, f.IsCordoned("ncn-w001"))
+		require.False(t, f.IsCordoned("ncn-w002"))
+	})
+	require.Greater(t, writes, 30)
+
+	for write := 1; write <= writes; write += level.Size(12, 3, 1) {
+		for _, point := range []killPoint{{write: write, isBefore: true}, {write: write}} {
+			rig.Subtest(t, point.String(), threeWorkers(), func(t *testing.T, f *rig.Fixture) {
+				p := submitJobWithOneShotActions(f)
+				p.executeUntilKilled(point)
+
+				require.NoError(t, p.execute())
+
+				require.Equal(t, want, p.takeRecorded())
+				require.False(t, f.IsCordoned("ncn-w001"))
+				require.False(t, f.IsCordoned("ncn-w002"))
 			})
+		}
+	}
+}
 
-			_ = job.New(first, ncn.Kind(&site)).Execute(ctx, jobID)
-			f.Journal().OnAppend(nil)
-
-			require.NoError(t, p.execute())
-			require.Equal(t, want, p.takeRecorded())
-			require.False(t, f.IsCordoned("ncn-w001") || f.IsCordoned("ncn-w002"))
-		})
-		return writes
+// submitJobWithOneShotActions submits a maintenance of two workers, whose actions record their
+// phase and node.
+func submitJobWithOneShotActions(f *rig.Fixture) *program {
+	p := newProgram(f)
+	oneShot := func(task ncn.Task) []lifecycle.Step {
+		name := strings.TrimSpace(task.Name + " " + task.Node.Name)
+		return []lifecycle.Step{{
+			Effect: lifecycle.OneShot,
+			Done:   func(context.Context) (bool, error) { return slices.Contains(p.recorded, name), nil },
+			Do:     func(context.Context) error { return p.record(name) },
+		}}
+	}
+	for _, phase := range []ncn.Phase{ncn.BeforeJob, ncn.Drained, ncn.Booted, ncn.AfterJob} {
+		p.addAction(string(phase), phase).Do = ncn.Steps(oneShot)
 	}
 
-	const beforeWrite, afterWrite = true, false
-	total := killAtWrite(t, 0, beforeWrite)
-	require.Greater(t, total, 30)
-	stride := level.Size(12, 3, 1)
-	for kill := 1; kill <= total; kill += stride {
-		t.Run(fmt.Sprint("before write ", kill), func(t *testing.T) { killAtWrite(t, kill, beforeWrite) })
-		t.Run(fmt.Sprint("after write ", kill), func(t *testing.T) { killAtWrite(t, kill, afterWrite) })
+	p.submit(newSpec(ncn.OpMaintain, "ncn-w001", "ncn-w002"))
+	return p
+}
+
+// killPoint is the moment before or after a journal write. The zero value is never reached.
+type killPoint struct {
+	write    int
+	isBefore bool
+}
+
+func (k killPoint) String() string {
+	if k.isBefore {
+		return fmt.Sprint("before write ", k.write)
 	}
+	return fmt.Sprint("after write ", k.write)
+}
+
+// executeUntilKilled executes the job in another process, which dies at the kill point.
+func (p *program) executeUntilKilled(point killPoint) (writes int) {
+	ctx, die := context.WithCancel(p.T.Context())
+	defer die()
+	process := p.Journal().Process("first")
+	site := *p.Site
+	site.Journal = process
+
+	var mu sync.Mutex
+	p.Journal().OnAppend(func(isBefore bool, _ journal.Lease, _ journal.Record) error {
+		mu.Lock()
+		defer mu.Unlock()
+		if isBefore {
+			writes++
+		}
+		if writes == point.write && isBefore == point.isBefore {
+			process.Kill()
+			die()
+		}
+		return nil
+	})
+	defer p.Journal().OnAppend(nil)
+
+	_ = job.New(process, ncn.Kind(&site)).Execute(ctx, jobID) // a dead process has no result
+	return writes
 }
 
 func TestFuncIsCalledAgainAfterAnInterruption(t *testing.T) {
@@ -189,17 +236,17 @@ func TestStepsThatAContinuedJobRepeats(t *testing.T) {
 				p.step("idempotent", lifecycle.Idempotent), p.step("one-shot", lifecycle.OneShot), temporary,
 				p.step("last", lifecycle.Idempotent),
 			})
+			repair := p.stopFailing
 			if tt.failsAt == "" {
 				p.setFailing("last")
 			} else {
-				p.failStep(tt.failsAt)
+				repair = p.failStep(tt.failsAt)
 			}
 
 			require.Error(t, p.runJob(newSpec(ncn.OpReboot, worker)))
-			require.Len(t, p.takeRecorded(), 4)
+			require.Equal(t, []string{"idempotent", "one-shot", "temporary", "last"}, p.takeRecorded())
 
-			p.stopFailing()
-			f.OnCall(nil, nil)
+			repair()
 			require.NoError(t, p.continueJob())
 
 			require.Equal(t, tt.want, strings.Join(p.takeRecorded(), " "))
@@ -214,7 +261,7 @@ func TestBootedActionIsRepeatedAfterAnotherBoot(t *testing.T) {
 		p.addAction("mount", ncn.Booted)
 		p.addCheck("health", ncn.Return)
 		p.setFailing("health")
-		require.Error(t, p.runJob(newSpec(ncn.OpReboot, worker)))
+		rig.RequireFailedCheck(t, p.runJob(newSpec(ncn.OpReboot, worker)), "health")
 
 		p.stopFailing()
 		p.takeRecorded()
@@ -229,26 +276,27 @@ func TestBootedActionIsRepeatedAfterAnotherBoot(t *testing.T) {
 
 // The second run boots the node again, and may end before the action.
 func TestBootedActionRunsOnceAfterEachBootOfAJob(t *testing.T) {
-	tests := map[string]ncn.Work{
-		"function": nil, "script": ncn.Script{Run: "mount"}, "other node": ncn.Script{Run: "mount", On: "ncn-w003"},
+	tests := map[string]func(*program) ncn.Work{
+		"function":   func(p *program) ncn.Work { return ncn.Func(p.recordTask) },
+		"script":     func(*program) ncn.Work { return ncn.Script{Run: "mount"} },
+		"other node": func(*program) ncn.Work { return ncn.Script{Run: "mount", On: "ncn-w003"} },
 	}
 
-	for name, work := range tests {
+	for name, newWork := range tests {
 		for _, failsAt := range []string{"configured", "check-validate"} {
 			rig.Subtest(t, name+" "+failsAt, threeWorkers(), func(t *testing.T, f *rig.Fixture) {
 				p := newProgram(f)
-				if action := p.addAction("mount", ncn.Booted); work != nil {
-					action.Do = work
-				}
+				p.addAction("mount", ncn.Booted).Do = newWork(p)
 				p.handleScript("action.mount", exitOK)
 				p.failStep("check-validate")
 
-				require.Error(t, p.runJob(newSpec(ncn.OpReboot, worker)))
+				rig.RequireFailedCheck(t, p.runJob(newSpec(ncn.OpReboot, worker)), "validate")
 				require.Len(t, p.takeRecorded(), 1)
 
 				p.crash(worker)
 				repair := p.failStep(failsAt)
 				require.ErrorContains(t, p.continueJob(), failsAt)
+
 				repair()
 				require.NoError(t, p.continueJob())
 				require.Len(t, p.takeRecorded(), 1)
@@ -291,33 +339,33 @@ func TestBegunActionKeepsItsFacts(t *testing.T) {
 
 // Final steps run in reverse order, and only for actions that have started.
 func TestFinalSteps(t *testing.T) {
-	tests := []struct{ failing, wantFirst, wantContinued string }{
-		{wantFirst: "a b undo-b undo-a", wantContinued: ""},
-		{failing: "a", wantFirst: "a undo-a", wantContinued: "a b undo-b undo-a"},
-		{failing: "b", wantFirst: "a b undo-b undo-a", wantContinued: "b undo-b"},
-		{failing: "undo-a", wantFirst: "a b undo-b undo-a", wantContinued: "undo-a"},
-		{failing: "disruption", wantFirst: "", wantContinued: "a b undo-b undo-a"},
+	tests := map[string]struct {
+		wantErr                  error
+		wantFirst, wantContinued string
+	}{
+		"nothing":    {wantFirst: "a b undo-b undo-a"},
+		"a":          {wantErr: lifecycle.Denied, wantFirst: "a undo-a", wantContinued: "a b undo-b undo-a"},
+		"b":          {wantErr: lifecycle.Denied, wantFirst: "a b undo-b undo-a", wantContinued: "b undo-b"},
+		"undo-a":     {wantErr: lifecycle.Denied, wantFirst: "a b undo-b undo-a", wantContinued: "undo-a"},
+		"disruption": {wantErr: lifecycle.Timeout, wantFirst: "", wantContinued: "a b undo-b undo-a"},
 	}
 
-	for _, tt := range tests {
-		rig.Subtest(t, "failing: "+tt.failing, threeWorkers(), func(t *testing.T, f *rig.Fixture) {
+	for failing, tt := range tests {
+		rig.Subtest(t, failing+" fails", threeWorkers(), func(t *testing.T, f *rig.Fixture) {
 			p := newProgram(f)
-			for i, name := range []string{"a", "b"} {
-				p.addAction(name, []ncn.Phase{ncn.Drained, ncn.Booted}[i]).Do = rig.FixedSteps(
-					[]lifecycle.Step{p.step(name, lifecycle.Idempotent)}, p.step("undo-"+name, lifecycle.Idempotent))
-			}
+			p.addAction("a", ncn.Drained).Do = p.workWithFinalStep("a", "undo-a")
+			p.addAction("b", ncn.Booted).Do = p.workWithFinalStep("b", "undo-b")
 			p.addCheck("disruption", ncn.Disruption)
 			takeSteps := func() string {
 				isCheck := func(name string) bool { return name == "disruption" }
 				return strings.Join(slices.DeleteFunc(p.takeRecorded(), isCheck), " ")
 			}
 
-			p.setFailing(tt.failing)
-			err := p.runJob(newSpec(ncn.OpMaintain, worker))
-			require.Equal(t, tt.failing == "", err == nil, "%v", err)
+			p.setFailing(failing)
+			require.ErrorIs(t, p.runJob(newSpec(ncn.OpMaintain, worker)), tt.wantErr)
 			require.Equal(t, tt.wantFirst, takeSteps())
 
-			if err != nil {
+			if tt.wantErr != nil {
 				p.stopFailing()
 				require.NoError(t, p.continueJob())
 				require.Equal(t, tt.wantContinued, takeSteps())
@@ -327,11 +375,15 @@ func TestFinalSteps(t *testing.T) {
 	}
 }
 
+// workWithFinalStep returns work with one step and one final step, which record their IDs.
+func (p *program) workWithFinalStep(step, final string) ncn.Work {
+	return rig.FixedSteps([]lifecycle.Step{p.step(step, lifecycle.Idempotent)}, p.step(final, lifecycle.Idempotent))
+}
+
 func TestCancelRunsFinalStepsAndKeepsTheCordon(t *testing.T) {
 	rig.Run(t, threeWorkers(), func(t *testing.T, f *rig.Fixture) {
 		p := newProgram(f)
-		p.addAction("a", ncn.Drained).Do = rig.FixedSteps(
-			[]lifecycle.Step{p.step("mute", lifecycle.Idempotent)}, p.step("unmute", lifecycle.Idempotent))
+		p.addAction("a", ncn.Drained).Do = p.workWithFinalStep("mute", "unmute")
 		p.submit(newSpec(ncn.OpMaintain, worker))
 		p.executeUntil(lifecycle.EventResult, "action-a/mute")
 
@@ -348,11 +400,10 @@ func TestContinueRunsAFinalStepThatHasFailed(t *testing.T) {
 		for _, phase := range []ncn.Phase{ncn.BeforeDisruption, ncn.Off, ncn.AfterJob} {
 			rig.Subtest(t, fmt.Sprint(op, " ", phase), threeWorkers(), func(t *testing.T, f *rig.Fixture) {
 				p := newProgram(f)
-				p.addAction("alerts", phase).Do = rig.FixedSteps(
-					[]lifecycle.Step{p.step("mute", lifecycle.Idempotent)}, p.step("unmute", lifecycle.Idempotent))
+				p.addAction("alerts", phase).Do = p.workWithFinalStep("mute", "unmute")
 
 				p.setFailing("unmute")
-				require.Error(t, p.runJob(newSpec(op, worker)))
+				require.ErrorIs(t, p.runJob(newSpec(op, worker)), lifecycle.Denied)
 
 				p.stopFailing()
 				require.NoError(t, p.continueJob())

@@ -132,7 +132,7 @@ func TestDurationWithDefaultSettings(t *testing.T) {
 			if tt.action != nil {
 				tt.action(f, ncn.Drained, func() {})
 			}
-			time.Sleep(time.Hour)
+			time.Sleep(time.Hour) // so that no node or pod has just started
 			began := time.Now()
 
 			require.NoError(t, f.Run(tt.op, tt.node))
@@ -213,7 +213,7 @@ func TestStorageNodeStaysUpFor30SecondsAfterTheLastAction(t *testing.T) {
 		rig.Subtest(t, name, rig.SmallestCSM(), func(t *testing.T, f *rig.Fixture) {
 			var changed time.Time
 			addActions(f, func() {
-				time.Sleep(time.Minute)
+				time.Sleep(time.Minute) // the action takes longer than the minimum uptime
 				changed = time.Now()
 			})
 
@@ -250,7 +250,7 @@ func TestPodThatCrashesWithinAMinuteOfTheLastActionFailsTheNode(t *testing.T) {
 		rig.Subtest(t, name, twoWorkers(), func(t *testing.T, f *rig.Fixture) {
 			f.Site.Timeouts.Services = 3 * time.Minute
 			f.Kubernetes().AddWorkload(memkube.Workload{Kind: "DaemonSet", Namespace: "network", Name: "agent"})
-			time.Sleep(time.Hour)
+			time.Sleep(time.Hour) // so that no node or pod has just started
 			addActions(f, func() {
 				time.AfterFunc(59*time.Second, func() {
 					for _, pod := range f.Kubernetes().Pods() {

@@ -18,15 +18,15 @@ func TestContinueWithoutOwnStepErasesNothing(t *testing.T) {
 		p := newProgram(f)
 		p.addAction("save-data", ncn.BeforeDisruption)
 		p.setFailing("save-data")
-		require.Error(t, p.runJob(newSpec(ncn.OpRebuild, "ncn-w001", "ncn-w002")))
+		require.ErrorIs(t, p.runJob(newSpec(ncn.OpRebuild, "ncn-w001", "ncn-w002")), lifecycle.Denied)
 
 		err := p.withoutHooks().continueJob()
 
 		require.ErrorIs(t, err, lifecycle.NotFound)
 		require.ErrorContains(t, err, "save-data")
 		require.Error(t, p.withoutHooks().execute())
-		require.Equal(t, 1, f.Machine("ncn-w001").Generation())
-		require.Equal(t, 1, f.Machine("ncn-w002").Generation())
+		require.Equal(t, rig.NeverReinstalled, f.Machine("ncn-w001").Generation())
+		require.Equal(t, rig.NeverReinstalled, f.Machine("ncn-w002").Generation())
 	})
 }
 

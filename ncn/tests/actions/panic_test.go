@@ -58,7 +58,7 @@ func TestPanicInAnActionOrCheckKeepsTheCordon(t *testing.T) {
 			p := newProgram(f)
 			register(p)
 
-			require.Error(t, ncn.Reboot(t.Context(), f.Site.Host(worker)))
+			require.ErrorIs(t, ncn.Reboot(t.Context(), f.Site.Host(worker)), lifecycle.Internal)
 
 			require.True(t, f.IsCordoned(worker))
 		})

@@ -64,7 +64,7 @@ func (p *program) record(name string) error {
 	return nil
 }
 
-// setFailing makes the named action, check or step fail until stopFailing is called.
+// setFailing makes the named action, check or step fail with Denied until stopFailing is called.
 func (p *program) setFailing(names ...string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -187,7 +187,7 @@ func (p *program) executeUntil(event lifecycle.EventType, step string) {
 	require.Equal(p.T, lifecycle.StateOpen, lifecycle.StateOf(err), "%v", err)
 }
 
-// failStep makes every call of a built-in step fail, until the result is called.
+// failStep makes every call of a built-in step fail with Denied, until repair is called.
 func (p *program) failStep(id string) (repair func()) {
 	p.OnCall(func(c fakes.Call) error {
 		if c.By.Step == id {

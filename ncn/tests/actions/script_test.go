@@ -160,7 +160,7 @@ func TestScriptOutcomes(t *testing.T) {
 				require.Equal(t, tt.want, state, "%v", err)
 				require.Equal(t, "x", readFileIfExists(sh.dir, "runs"))
 				require.Contains(t, step.Message, "ncn-w001\nv=$(id) \\n\nit's stderr")
-				require.Equal(t, tt.want != job.HostDone, f.IsCordoned(worker))
+				require.Equal(t, tt.want != job.HostDone, f.IsCordoned(worker), "only a success uncordons the node")
 			})
 		}
 	}
@@ -322,7 +322,7 @@ func TestScriptBeforeDisruptionRunsAgainForAnotherDisruption(t *testing.T) {
 		p.addAction("save", ncn.BeforeDisruption).Do = ncn.Script{Run: "save"}
 		p.handleScript("action.save", exitOK)
 		repair := p.failStep("drain")
-		require.Error(t, p.runJob(newSpec(ncn.OpReboot, worker)))
+		require.ErrorIs(t, p.runJob(newSpec(ncn.OpReboot, worker)), lifecycle.Denied)
 
 		repair()
 		require.NoError(t, p.continueJob())
@@ -391,21 +391,29 @@ func TestScriptOnTheController(t *testing.T) {
 			require.ErrorIs(t, p.runJob(p.firmwareSpec(script, map[string]any{"v": 1})), tt.want)
 
 			require.Equal(t, tt.log, readFileIfExists(dir, "log"))
-			require.Equal(t, tt.want != nil, f.IsCordoned(worker))
+			require.Equal(t, tt.want != nil, f.IsCordoned(worker), "only a success uncordons the node")
 		})
 	}
 }
 
 // The owner dies after the intent is recorded, and the script has no status.
 func TestInterruptedScriptOnTheControllerIsNotRepeatedBlindly(t *testing.T) {
-	for check, want := range map[string]job.HostState{"": job.HostUnknown, "test -e log": job.HostDone} {
-		rig.Subtest(t, "check "+check, threeWorkers(), func(t *testing.T, f *rig.Fixture) {
+	tests := map[string]struct {
+		check string
+		want  job.HostState
+	}{
+		"without a check": {want: job.HostUnknown},
+		"with a check":    {check: "test -e log", want: job.HostDone},
+	}
+
+	for name, tt := range tests {
+		rig.Subtest(t, name, threeWorkers(), func(t *testing.T, f *rig.Fixture) {
 			p := newProgram(f)
 			dir := t.TempDir()
 			f.Site.ControllerExec = nil // run real processes
 			script := ncn.Script{On: ncn.Controller, Run: "cd '" + dir + "' && printf x >>log"}
-			if check != "" {
-				script.Check = "cd '" + dir + "' && " + check
+			if tt.check != "" {
+				script.Check = "cd '" + dir + "' && " + tt.check
 			}
 			p.submit(p.firmwareSpec(script, nil))
 
@@ -421,13 +429,13 @@ func TestInterruptedScriptOnTheControllerIsNotRepeatedBlindly(t *testing.T) {
 				}
 				return nil
 			})
-			require.Error(t, job.New(first, ncn.Kind(&site)).Execute(ctx, jobID))
+			require.ErrorIs(t, job.New(first, ncn.Kind(&site)).Execute(ctx, jobID), lifecycle.Canceled)
 			f.Journal().OnAppend(nil)
 
 			err := p.execute()
 
 			state, _ := p.firmwareStep()
-			require.Equal(t, want, state, "%v", err)
+			require.Equal(t, tt.want, state, "%v", err)
 			require.Equal(t, "x", readFileIfExists(dir, "log"))
 		})
 	}
