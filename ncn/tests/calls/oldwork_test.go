@@ -27,7 +27,7 @@ func TestRebootDoesNotReportLastMonthsBootAsItsOwn(t *testing.T) {
 	rig.Run(t, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		ctx, interrupt := context.WithCancel(t.Context())
 		f.After("uncordon", interrupt)
-		require.Error(t, ncn.Reboot(ctx, f.Site.Host("worker1")))
+		require.ErrorIs(t, ncn.Reboot(ctx, f.Site.Host("worker1")), lifecycle.Canceled)
 		f.Wait(rig.Month)
 		old := f.Machine("worker1").BootID()
 
@@ -79,7 +79,7 @@ func TestNewRequestTakesNoCreditForOldWork(t *testing.T) {
 					interrupt()
 				}
 			}
-			require.Error(t, f.Jobs().Execute(ctx, "old"))
+			require.ErrorIs(t, f.Jobs().Execute(ctx, "old"), lifecycle.Canceled)
 			f.Site.Observer = nil
 			f.Wait(time.Minute)
 
@@ -139,7 +139,7 @@ func TestNewMaintenanceRepeatsTheActionOfAFailedJob(t *testing.T) {
 		runs := 0
 		flash := f.AddAction("flash", ncn.Drained, func(context.Context, ncn.Task) error { runs++; return nil })
 		repair := f.AddFailingCheck(ncn.Return, "worker1")
-		require.Error(t, ncn.Maintain(t.Context(), f.Site.Host("worker1"), flash))
+		rig.RequireFailedCheck(t, ncn.Maintain(t.Context(), f.Site.Host("worker1"), flash), "sensor")
 		repair()
 		f.Wait(rig.Month)
 
@@ -157,7 +157,7 @@ func TestTimerRebootsANodeAgainAfterFinishingLastMonthsJob(t *testing.T) {
 		ctx, interrupt := context.WithCancel(t.Context())
 		f.After("uncordon", interrupt)
 		_, err := timer.Run(ctx)
-		require.Error(t, err)
+		require.ErrorIs(t, err, lifecycle.Canceled)
 		f.Wait(rig.Month)
 		old := f.Machine("worker1").BootID()
 		rig.PutFile(t, f.Cluster, "worker1", "/run/reboot-required", "")

@@ -39,7 +39,9 @@ func rebuildWorker1(f *rig.Fixture, opts ...ncn.Option) error {
 	return ncn.Rebuild(f.T.Context(), f.Site.Host("worker1"), append(opts, ncn.Worker)...)
 }
 
-func countReinstalls(f *rig.Fixture, node string) int { return f.Machine(node).Generation() - 1 }
+func countReinstalls(f *rig.Fixture, node string) int {
+	return f.Machine(node).Generation() - rig.NeverReinstalled
+}
 
 func TestRetryOfATemporaryErrorErasesOnce(t *testing.T) {
 	rig.Run(t, fourWorkers(), func(t *testing.T, f *rig.Fixture) {
@@ -114,7 +116,7 @@ func TestOnlyALaterChangeMakesACallWithoutIDNew(t *testing.T) {
 	for _, tt := range tests {
 		rig.Subtest(t, string(tt.later), fourWorkers(), func(t *testing.T, f *rig.Fixture) {
 			clearAlerts := addAlertCheck(f, "worker1")
-			require.Error(t, rebuildWorker1(f))
+			rig.RequireFailedCheck(t, rebuildWorker1(f), "no-alerts")
 			clearAlerts()
 			later := ncn.Spec{Op: tt.later, Hosts: []string{tt.node}}
 			later.Policy.MaxUnavailable.Count = 2
@@ -205,12 +207,12 @@ func TestRetryDoesNotRenewConsent(t *testing.T) {
 
 			require.NoError(t, ncn.Backup(t.Context(), f.Site.Host("worker1")))
 			f.Machine("worker1").PowerOff()
-			time.Sleep(10 * time.Minute)
-			require.Error(t, rebuildWorker1(f, id, disks, ncn.Unreachable()))
+			time.Sleep(10 * time.Minute) // until Kubernetes has noticed
+			rig.RequireFailedCheck(t, rebuildWorker1(f, id, disks, ncn.Unreachable()), "no-alerts")
 			require.Equal(t, 1, countReinstalls(f, "worker1"))
 
 			f.Machine("worker1").PowerOff()
-			time.Sleep(10 * time.Minute)
+			time.Sleep(10 * time.Minute) // until Kubernetes has noticed
 			rig.RequireConsentError(t, rebuildWorker1(f, id, disks, ncn.Unreachable()), "unreachable")
 			require.Equal(t, 1, countReinstalls(f, "worker1"))
 		})
@@ -236,7 +238,7 @@ func TestRetryDoesNotEraseItsOwnBrokenSystem(t *testing.T) {
 	rig.Run(t, fourWorkers(), func(t *testing.T, f *rig.Fixture) {
 		clearAlerts := addAlertCheck(f, "worker1")
 		f.Site.Checks[0].Before = ncn.NextNode
-		require.Error(t, rebuildWorker1(f, ncn.WithID("r")))
+		rig.RequireFailedCheck(t, rebuildWorker1(f, ncn.WithID("r")), "no-alerts")
 		clearAlerts()
 		require.NoError(t, f.Site.Kube.DeleteNode(t.Context(), "worker1", ""))
 
@@ -321,7 +323,7 @@ func TestRetryForASkippedNodeIsNoSuccess(t *testing.T) {
 	rig.Run(t, fourWorkers(), func(t *testing.T, f *rig.Fixture) {
 		addAlertCheck(f, "worker1")
 		f.Site.Checks[0].Before = ncn.Disruption
-		require.Error(t, rebuildWorker1(f, ncn.WithID("r")))
+		rig.RequireFailedCheck(t, rebuildWorker1(f, ncn.WithID("r")), "no-alerts")
 		require.NoError(t, f.Jobs().Skip(t.Context(), "r", "worker1", "later"))
 
 		require.ErrorIs(t, rebuildWorker1(f, ncn.WithID("r")), lifecycle.Canceled)

@@ -81,14 +81,14 @@ func TestRepeatedRebootAfterAWipeInstallsTheNode(t *testing.T) {
 		require.Equal(t, lifecycle.Incomplete, lifecycle.KindOf(ncn.Reboot(ctx, host, ncn.WithID("ticket"))))
 
 		require.NoError(t, ncn.Rebuild(ctx, host, ncn.Worker))
-		require.Equal(t, 2, f.Machine("ncn-w001").Generation())
+		require.Equal(t, rig.ReinstalledOnce, f.Machine("ncn-w001").Generation())
 	})
 }
 
 func TestErrorThatAsksForConsentIsNotTemporary(t *testing.T) {
 	rig.Run(t, kubeadmCluster(), func(t *testing.T, f *rig.Fixture) {
 		f.Machine("worker1").Crash()
-		time.Sleep(10 * time.Minute)
+		time.Sleep(10 * time.Minute) // until Kubernetes has noticed
 
 		for _, opts := range [][]ncn.Option{{ncn.Worker}, {ncn.Worker, ncn.WithID("ticket")}} {
 			err := ncn.Rebuild(t.Context(), f.Site.Host("worker1"), opts...)
@@ -106,13 +106,13 @@ func TestMonthlyRebuildDoesNotTakeCreditForLastMonth(t *testing.T) {
 		pod := f.Kubernetes().AddPod(kube.Pod{Meta: kube.Meta{Name: "debug"}, Node: "worker2"})
 		require.ErrorIs(t, jobs.Run(ctx, spec, job.WithID("january")), lifecycle.Deferred)
 		f.Kubernetes().RemovePod(pod.Ref())
-		time.Sleep(30 * 24 * time.Hour)
+		time.Sleep(rig.Month)
 
 		require.Equal(t, lifecycle.Conflict, lifecycle.KindOf(jobs.Run(ctx, spec)))
-		require.Equal(t, 1, f.Machine("worker2").Generation())
+		require.Equal(t, rig.NeverReinstalled, f.Machine("worker2").Generation())
 
 		require.NoError(t, jobs.Cancel(ctx, "january", "too old"))
 		require.NoError(t, jobs.Run(ctx, spec))
-		require.Equal(t, 3, f.Machine("worker1").Generation(), "reinstalled once by each job")
+		require.Equal(t, rig.ReinstalledTwice, f.Machine("worker1").Generation(), "reinstalled once by each job")
 	})
 }

@@ -98,17 +98,25 @@ func (j *versionedJob) cancel(jobs *job.Service) {
 func (j *versionedJob) finish(jobs *job.Service) {
 	require.NoError(j.T, jobs.CheckCanExecute(j.T.Context(), "j"))
 	require.NoError(j.T, jobs.Execute(j.T.Context(), "j"))
-	require.Equal(j.T, 2, j.Machine(j.spec.Hosts[0]).Generation())
+	require.Equal(j.T, rig.ReinstalledOnce, j.Machine(j.spec.Hosts[0]).Generation())
 }
 
 func TestJobCanBeCanceledAfterAnActionGainedAStep(t *testing.T) {
-	for _, steps := range []string{"sysctl limits", "panic"} {
-		rig.Subtest(t, steps, rig.SmallestCSM(), func(t *testing.T, f *rig.Fixture) {
+	tests := map[string]struct {
+		steps   string
+		wantErr error
+	}{
+		"one more step":         {steps: "sysctl limits"},
+		"the new action panics": {steps: "panic", wantErr: lifecycle.Internal},
+	}
+
+	for name, tt := range tests {
+		rig.Subtest(t, name, rig.SmallestCSM(), func(t *testing.T, f *rig.Fixture) {
 			j := newVersionedJob(f, "ncn-w002")
 			j.interruptAt("boot", j.programWithAction("tune", "sysctl"))
-			jobs := j.programWithAction("tune", steps)
+			jobs := j.programWithAction("tune", tt.steps)
 
-			require.Equal(t, steps == "panic", jobs.CheckCanExecute(t.Context(), "j") != nil)
+			require.ErrorIs(t, jobs.CheckCanExecute(t.Context(), "j"), tt.wantErr)
 			j.cancel(jobs)
 
 			require.Empty(t, j.ran)
@@ -156,15 +164,15 @@ func TestRenamedActionCanBeWaived(t *testing.T) {
 func TestChangedStepsOfAnAction(t *testing.T) {
 	tests := []struct {
 		before, after, interrupted string
-		needsAttention             bool
+		wantErr                    error
 		ran                        string
 	}{
 		{before: "a b", after: "b", interrupted: "drain", ran: "b"},
 		{before: "a b", after: "b a", interrupted: "drain", ran: "b a"},
 		{before: "a undo", after: "a undo2", interrupted: "drain", ran: "a undo2"},
 		{before: "flash", after: "flash b undo", interrupted: "backup", ran: "flash undo b undo"},
-		{before: "flash", after: "flash2", interrupted: "backup", needsAttention: true, ran: "flash"},
-		{before: "a undo", after: "a", interrupted: "backup", needsAttention: true, ran: "a"},
+		{before: "flash", after: "flash2", interrupted: "backup", wantErr: lifecycle.ErrNeedsAttention, ran: "flash"},
+		{before: "a undo", after: "a", interrupted: "backup", wantErr: lifecycle.ErrNeedsAttention, ran: "a"},
 		{before: "a", after: "a b", interrupted: "boot", ran: "a"}, // the phase is over
 	}
 
@@ -177,10 +185,11 @@ func TestChangedStepsOfAnAction(t *testing.T) {
 
 			err := jobs.Execute(t.Context(), "j")
 
-			require.Equal(t, tt.needsAttention, err != nil, err)
+			require.ErrorIs(t, err, tt.wantErr)
 			require.False(t, lifecycle.KindOf(err).Temporary())
 			require.Equal(t, strings.Fields(tt.ran), j.ran)
-			if tt.needsAttention {
+
+			if tt.wantErr != nil {
 				require.NoError(t, jobs.Continue(t.Context(), "j"))
 			}
 			j.finish(jobs)
