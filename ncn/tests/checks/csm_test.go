@@ -30,16 +30,17 @@ func TestHealthyWorkerIsRebuiltWithEtcdPodsOnDistinctNodes(t *testing.T) {
 // A client without multipathd loses its root file system when the worker reboots (docs-csm,
 // known_issues/enable_iscsid_multipathd.md).
 func TestWorkerStaysUpWhileAClientCannotFailOver(t *testing.T) {
+	tests := map[string]func(*rig.Fixture){
+		"from the start":  (*rig.Fixture).StopMultipath,
+		"after the drain": func(f *rig.Fixture) { f.After("drain", f.StopMultipath) },
+	}
+
 	for _, op := range []ncn.Op{ncn.OpRebuild, ncn.OpReboot} {
-		for _, isLate := range []bool{false, true} {
-			name := fmt.Sprint(op, ", after the drain: ", isLate)
-			rig.Subtest(t, name, rig.SmallestCSM(), func(t *testing.T, f *rig.Fixture) {
+		for when, stopMultipath := range tests {
+			rig.Subtest(t, string(op)+", "+when, rig.SmallestCSM(), func(t *testing.T, f *rig.Fixture) {
 				f.PollLessOften()
 				f.EnableISCSIProjection("ncn-w001", "ncn-w002", "ncn-w003")
-				f.After("drain", f.StopMultipath)
-				if !isLate {
-					f.StopMultipath()
-				}
+				stopMultipath(f)
 				boot := f.Machine("ncn-w002").BootID()
 
 				require.ErrorContains(t, f.Run(op, "ncn-w002"), "multipathd")
@@ -58,7 +59,7 @@ func TestTestThatFailsBeforehandErasesNoNode(t *testing.T) {
 		require.ErrorContains(t, f.Run(ncn.OpUpgrade, "ncn-w001", "ncn-w002"), "bgp-neighbor")
 
 		require.False(t, slices.ContainsFunc(f.Calls(), func(c fakes.Call) bool { return c.By.Target == "ncn-w001" }))
-		require.Equal(t, 1, f.Machine("ncn-w001").Generation())
+		require.Equal(t, rig.NeverReinstalled, f.Machine("ncn-w001").Generation())
 	})
 }
 
@@ -75,7 +76,7 @@ func TestNodeThatFailsItsTestsCanBeRepaired(t *testing.T) {
 			f.PollLessOften()
 			f.FailGossTest(node, "mounts-worker")
 			takeOut(f)
-			time.Sleep(10 * time.Minute)
+			time.Sleep(10 * time.Minute) // until Kubernetes has noticed a stopped kubelet
 			f.After("boot", func() { f.FixGossTest(node, "mounts-worker", 0) })
 
 			f.RunAll(node, ncn.OpRebuild)
@@ -88,7 +89,7 @@ func TestNodeThatFailsItsTestsCanBeRepaired(t *testing.T) {
 func TestLateFailureOfItsOwnTestCordonsTheNodeAgain(t *testing.T) {
 	const node = "ncn-w002"
 	for _, op := range []ncn.Op{ncn.OpRebuild, ncn.OpReboot, ncn.OpUncordon} {
-		for title, isOwn := range map[string]bool{"mounts-worker": true, "service-etcd-health": false} {
+		for title, wantCordoned := range map[string]bool{"mounts-worker": true, "service-etcd-health": false} {
 			rig.Subtest(t, string(op)+"/"+title, rig.SmallestCSM(), func(t *testing.T, f *rig.Fixture) {
 				f.PollLessOften()
 				f.PrepareFor(op, node)
@@ -97,7 +98,7 @@ func TestLateFailureOfItsOwnTestCordonsTheNodeAgain(t *testing.T) {
 				require.NoError(t, err)
 
 				rig.RequireFailedCheck(t, f.Jobs().Execute(t.Context(), id), "validate")
-				require.Equal(t, isOwn, f.IsCordoned(node))
+				require.Equal(t, wantCordoned, f.IsCordoned(node))
 
 				boot := f.Machine(node).BootID()
 				require.NoError(t, f.Jobs().Continue(t.Context(), id))

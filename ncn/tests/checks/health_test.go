@@ -19,45 +19,51 @@ import (
 )
 
 func TestUnfitNodeIsCordonedHoweverTheRunEnds(t *testing.T) {
-	for _, end := range []string{"cancel", "new owner"} {
-		rig.Subtest(t, end, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
-			f.PollLessOften()
-			f.Site.Checks = []ncn.Check{
-				{Name: "osds", Before: ncn.NextNode, Run: func(_ context.Context, task ncn.Task) error {
-					if end == "cancel" {
-						_ = f.Jobs().Cancel(t.Context(), task.Job, "enough")
-					}
-					return ncn.Unfit(errors.New("an OSD crashes"))
-				}},
-			}
-			id, err := f.Jobs().Submit(t.Context(), f.NewSpec(ncn.OpReboot, "worker1"))
-			require.NoError(t, err)
+	unfit := ncn.Unfit(errors.New("an OSD crashes"))
 
-			if end == "new owner" {
-				ctx, kill := context.WithCancel(t.Context())
-				f.After("settle-osds", kill)
-				require.Error(t, f.Jobs().Execute(ctx, id))
-			}
-			require.Error(t, f.Jobs().Execute(t.Context(), id))
+	rig.Subtest(t, "cancel", rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
+		f.PollLessOften()
+		cancelAndFail := func(_ context.Context, task ncn.Task) error {
+			_ = f.Jobs().Cancel(t.Context(), task.Job, "enough")
+			return unfit
+		}
+		f.Site.Checks = []ncn.Check{{Name: "osds", Before: ncn.NextNode, Run: cancelAndFail}}
 
-			require.True(t, f.IsCordoned("worker1"))
-		})
-	}
+		require.ErrorIs(t, f.Run(ncn.OpReboot, "worker1"), lifecycle.Canceled)
+
+		require.True(t, f.IsCordoned("worker1"))
+	})
+
+	rig.Subtest(t, "new owner", rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
+		f.PollLessOften()
+		fail := func(context.Context, ncn.Task) error { return unfit }
+		f.Site.Checks = []ncn.Check{{Name: "osds", Before: ncn.NextNode, Run: fail}}
+		id, err := f.Jobs().Submit(t.Context(), f.NewSpec(ncn.OpReboot, "worker1"))
+		require.NoError(t, err)
+		ctx, kill := context.WithCancel(t.Context())
+		f.After("settle-osds", kill)
+		require.ErrorIs(t, f.Jobs().Execute(ctx, id), lifecycle.Canceled)
+
+		rig.RequireFailedCheck(t, f.Jobs().Execute(t.Context(), id), "osds")
+
+		require.True(t, f.IsCordoned("worker1"))
+	})
 }
 
 func TestNodeThatDiesDuringItsChecksIsNotReturned(t *testing.T) {
+	const soakTime = 9 * time.Minute // how long the site's check takes
 	tests := map[string]func(*rig.Fixture){
 		"kubelet dies first": func(f *rig.Fixture) {
 			f.Kubernetes().StopKubelet("worker2")
-			time.Sleep(9 * time.Minute)
+			time.Sleep(soakTime)
 		},
 		"kubelet dies last": func(f *rig.Fixture) {
-			time.Sleep(9 * time.Minute)
+			time.Sleep(soakTime)
 			f.Kubernetes().StopKubelet("worker2")
 		},
 		"node restarts": func(f *rig.Fixture) {
 			f.Machine("worker2").Reboot()
-			time.Sleep(9 * time.Minute)
+			time.Sleep(soakTime)
 		},
 	}
 
@@ -92,13 +98,13 @@ func TestImageThatBreaksADaemonSetStopsAtTheFirstNode(t *testing.T) {
 			rig.RequireFailedCheck(t, f.Run(ncn.OpUpgrade, "worker1", "worker2", "worker3"), "daemonsets")
 		}
 
-		require.Equal(t, 1, f.Machine("worker2").Generation())
+		require.Equal(t, rig.NeverReinstalled, f.Machine("worker2").Generation())
 	})
 
 	rig.Subtest(t, "dead node", rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		f.PollLessOften()
 		f.Machine("worker1").PowerOff()
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour) // until Kubernetes has noticed
 		f.After("wait-healthy", func() { f.SetPodsReady("flannel", "worker1", "False") })
 
 		rig.RequireFailedCheck(t, f.Run(ncn.OpReboot, "worker1"), "daemonsets")
@@ -197,7 +203,7 @@ func TestResumedRunRepeatsItsLastChecks(t *testing.T) {
 			require.NoError(t, err)
 			ctx, kill := context.WithCancel(t.Context())
 			f.After(step, kill)
-			require.Error(t, f.Jobs().Execute(ctx, id))
+			require.ErrorIs(t, f.Jobs().Execute(ctx, id), lifecycle.Canceled)
 			f.FailGossTest(node, "clock-skew")
 
 			rig.RequireFailedCheck(t, f.Jobs().Execute(t.Context(), id), "validate")
@@ -251,7 +257,7 @@ func TestGatesSkipAndRefuseAsADryRunDoes(t *testing.T) {
 		// A script cannot run on a node that is off, so the check is skipped.
 		f.Site.Checks = []ncn.Check{{Name: "quiet", Before: ncn.Disruption, Script: "true"}}
 		f.Machine(host.Name).PowerOff()
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour) // until Kubernetes has noticed
 		require.NoError(t, ncn.CheckSafeToDisrupt(t.Context(), host))
 	})
 }

@@ -41,7 +41,7 @@ func TestKuredDoesNotPreventARepair(t *testing.T) {
 			f.PollLessOften()
 			f.InstallKured()
 			f.Kubernetes().StopKubelet("worker2")
-			time.Sleep(10 * time.Minute)
+			time.Sleep(10 * time.Minute) // until the node is NotReady
 
 			require.NoError(t, f.Run(op, "worker2"))
 		})

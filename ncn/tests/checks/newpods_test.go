@@ -187,7 +187,7 @@ func TestNodeThatFailedTheProbeReturnsOnlyOnceItStartsPods(t *testing.T) {
 	for name, retry := range tests {
 		rig.Subtest(t, name, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 			addRuntimeActions(f)
-			require.Error(t, maintain(f, "worker1", "break", ncn.WithID("j")))
+			rig.RequireFailedCheck(t, maintain(f, "worker1", "break", ncn.WithID("j")), "new-pods")
 
 			rig.RequireFailedCheck(t, retry(f), "new-pods")
 			require.False(t, f.TakesPods("worker1"))
@@ -231,7 +231,7 @@ func TestAfterAFailedProbe(t *testing.T) {
 		changedNodes := addRuntimeActions(f)
 		failProbe(f, "worker1")
 
-		require.Error(t, maintain(f, "worker2", "break"))
+		require.ErrorAs(t, maintain(f, "worker2", "break"), new(*ncn.DisruptionLimitError))
 
 		require.Equal(t, []string{"worker1"}, changedNodes())
 		require.True(t, f.IsCordoned("worker1"))
@@ -397,7 +397,7 @@ func TestOnlyANodeThatReturnsToServiceIsProbed(t *testing.T) {
 
 	rig.Subtest(t, "validate with a pending probe", rig.SmallestCSM(), func(t *testing.T, f *rig.Fixture) {
 		addRuntimeActions(f)
-		require.Error(t, maintain(f, "ncn-w002", "break"))
+		rig.RequireFailedCheck(t, maintain(f, "ncn-w002", "break"), "new-pods")
 		before := countCreatedPods(f)
 
 		_ = f.Run(ncn.OpValidate, "ncn-w002") // its verdict on a locked node does not matter here
@@ -419,7 +419,7 @@ func TestOnlyANodeThatReturnsToServiceIsProbed(t *testing.T) {
 	rig.Subtest(t, "already back in service", rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		addRuntimeActions(f)
 		repair := f.AddFailingCheck(ncn.NextNode, "worker1")
-		require.Error(t, maintain(f, "worker1", "keep"))
+		rig.RequireFailedCheck(t, maintain(f, "worker1", "keep"), "sensor")
 		repair()
 
 		require.NoError(t, unlock(f, "worker1"))
@@ -430,7 +430,7 @@ func TestOnlyANodeThatReturnsToServiceIsProbed(t *testing.T) {
 	rig.Subtest(t, "back in service, but requested", rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		addRuntimeActions(f)
 		repair := f.AddFailingCheck(ncn.NextNode, "worker1")
-		require.Error(t, maintain(f, "worker1", "keep"))
+		rig.RequireFailedCheck(t, maintain(f, "worker1", "keep"), "sensor")
 		repair()
 		request := ncn.Spec{Op: ncn.OpUnlock, Hosts: []string{"worker1"}, Checks: []ncn.Use{{Name: "new-pods"}}}
 
@@ -499,13 +499,14 @@ func TestProbeIsPostponedForPodsThatNeedTheUncordon(t *testing.T) {
 
 			err := maintain(f, "worker1", "break")
 
+			require.Equal(t, tt.isCordoned, f.IsCordoned("worker1"))
 			if tt.recovers {
 				require.NoError(t, err)
+				require.NoError(t, unlock(f, "worker1"))
 			} else {
 				rig.RequireFailedCheck(t, err, "new-pods")
+				rig.RequireFailedCheck(t, unlock(f, "worker1"), "new-pods")
 			}
-			require.Equal(t, tt.isCordoned, f.IsCordoned("worker1"))
-			require.Equal(t, tt.recovers, unlock(f, "worker1") == nil, "an unlock repeats a failed probe")
 		})
 	}
 }

@@ -29,7 +29,7 @@ type reinstalledCFS struct {
 
 func (rc reinstalledCFS) Component(ctx context.Context, xname string) (csm.Component, error) {
 	c, err := rc.Configuration.Component(ctx, xname)
-	if err == nil && xname == rc.machine.XName() && rc.machine.Generation() > 1 {
+	if err == nil && xname == rc.machine.XName() && rc.machine.Generation() > rig.NeverReinstalled {
 		rc.change(&c)
 	}
 	return c, err
@@ -77,7 +77,7 @@ func TestFailedConfigurationOfAStorageNodeIsReported(t *testing.T) {
 
 			require.ErrorIs(t, ncn.Rebuild(t.Context(), f.Site.Host(node), rig.RoleByName(node)), lifecycle.Incomplete)
 
-			require.Equal(t, 2, f.Machine(node).Generation())
+			require.Equal(t, rig.ReinstalledOnce, f.Machine(node).Generation())
 		})
 	}
 }
@@ -142,30 +142,31 @@ func TestWaiverLetsARunPassAFailedCheck(t *testing.T) {
 		},
 	}
 
+	timeouts := ncn.Timeouts{Services: 3 * time.Minute, Validation: time.Minute, Boot: 6 * time.Minute}
+
 	for check, tt := range tests {
-		for name, waiver := range map[string]ncn.Option{"not waived": nil, "waived": ncn.Waive(check, "known, ticket 7")} {
-			rig.Subtest(t, check+", "+name, rig.CSM(fakes.CSM16), func(t *testing.T, f *rig.Fixture) {
-				f.Site.Timeouts = ncn.Timeouts{
-					Services:   3 * time.Minute,
-					Validation: time.Minute,
-					Boot:       6 * time.Minute,
-				}
-				tt.breaks(f.Cluster, f.Site)
-				p, err := rig.PlanHost(t.Context(), f.Site.Host(tt.node), tt.op, rig.RoleByName(tt.node), waiver)
-				require.NoError(t, err)
+		rig.Subtest(t, check+", not waived", rig.CSM(fakes.CSM16), func(t *testing.T, f *rig.Fixture) {
+			f.Site.Timeouts = timeouts
+			tt.breaks(f.Cluster, f.Site)
+			plan, err := rig.PlanHost(t.Context(), f.Site.Host(tt.node), tt.op, rig.RoleByName(tt.node))
+			require.NoError(t, err)
 
-				err = rig.RunPlan(t.Context(), f.Site, p)
+			require.Error(t, rig.RunPlan(t.Context(), f.Site, plan))
+		})
 
-				if waiver == nil {
-					require.Error(t, err)
-					return
-				}
-				require.NoError(t, err)
-				records, err := f.Site.Journal.Records(t.Context(), p.ID)
-				require.NoError(t, err)
-				require.Contains(t, string(records[0].Plan.Args), "known, ticket 7")
-			})
-		}
+		rig.Subtest(t, check+", waived", rig.CSM(fakes.CSM16), func(t *testing.T, f *rig.Fixture) {
+			f.Site.Timeouts = timeouts
+			tt.breaks(f.Cluster, f.Site)
+			waiver := ncn.Waive(check, "known, ticket 7")
+			plan, err := rig.PlanHost(t.Context(), f.Site.Host(tt.node), tt.op, rig.RoleByName(tt.node), waiver)
+			require.NoError(t, err)
+
+			require.NoError(t, rig.RunPlan(t.Context(), f.Site, plan))
+
+			records, err := f.Site.Journal.Records(t.Context(), plan.ID)
+			require.NoError(t, err)
+			require.Contains(t, string(records[0].Plan.Args), "known, ticket 7")
+		})
 	}
 }
 
@@ -184,7 +185,8 @@ func TestSafetyChecksCannotBeWaived(t *testing.T) {
 
 		// A waiver for Ceph's health does not allow a second storage node to go down.
 		rig.TurnOff(t, f.Cluster, "ncn-s003")
-		require.Error(t, ncn.Rebuild(t.Context(), h, ncn.Storage, ncn.Waive("ceph-health", "haste")))
+		err := ncn.Rebuild(t.Context(), h, ncn.Storage, ncn.Waive("ceph-health", "haste"))
+		require.ErrorIs(t, err, lifecycle.Timeout)
 		require.True(t, fakeaccess.MachineOf(f.Machine("ncn-s002")).RunsCeph())
 	})
 }
@@ -198,7 +200,7 @@ func TestRebuildOutlastsAnOutageAfterTheErasing(t *testing.T) {
 
 			require.NoError(t, ncn.Rebuild(t.Context(), f.Site.Host("ncn-m002"), ncn.Master))
 
-			require.Equal(t, 2, f.Machine("ncn-m002").Generation())
+			require.Equal(t, rig.ReinstalledOnce, f.Machine("ncn-m002").Generation())
 		})
 	}
 }
@@ -214,7 +216,7 @@ func TestLongOutageLeavesTheRunOpen(t *testing.T) {
 		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err))
 		require.ErrorContains(t, err, "the installer")
 
-		time.Sleep(2 * time.Hour)
+		time.Sleep(2 * time.Hour) // until the outage is over
 		require.NoError(t, rig.ResumeRun(t.Context(), f.Site, p.ID))
 	})
 }

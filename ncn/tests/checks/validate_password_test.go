@@ -89,7 +89,6 @@ func TestValidateKeepsTheSwitchPasswordSecret(t *testing.T) {
 
 			report, err := validateWithReport(t.Context(), f.Site.Host("ncn-w001"), once)
 
-			require.Error(t, err)
 			require.ErrorContains(t, err, "[redacted]")
 			text, _ := json.Marshal(report)
 			require.NotContains(t, string(text)+err.Error(), "ary pass")

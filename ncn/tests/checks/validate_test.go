@@ -3,7 +3,6 @@ package checks_test
 import (
 	"context"
 	"encoding/json"
-	"fmt"
 	"slices"
 	"strings"
 	"sync"
@@ -384,7 +383,7 @@ func TestValidateErrors(t *testing.T) {
 
 			_, err := validateWithReport(t.Context(), f.Site.Host(node), tt.opts...)
 
-			require.Equal(t, tt.wantKind, lifecycle.KindOf(err), "%failure", err)
+			require.Equal(t, tt.wantKind, lifecycle.KindOf(err), "%v", err)
 			require.ErrorContains(t, err, tt.wantText)
 			require.Zero(t, time.Since(start))
 		})
@@ -398,7 +397,7 @@ func TestValidateErrors(t *testing.T) {
 		report, err := validateWithReport(ctx, f.Site.Host(node))
 
 		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err),
-			"the caller's deadline is not the node's fault: %failure", err)
+			"the caller's deadline is not the node's fault: %v", err)
 		require.NotErrorAs(t, err, new(*ncn.ValidationError))
 		require.Len(t, report.Failed(), 1)
 	})
@@ -451,37 +450,52 @@ func (deniedCredentials) Credential(context.Context, string) (lifecycle.Credenti
 // A rebuild ends with a validation if the site has tests. A site without tests refuses a request
 // for one.
 func TestRebuildValidates(t *testing.T) {
-	for _, hasTests := range []bool{true, false} {
-		name := fmt.Sprint("has tests: ", hasTests)
-		rig.Subtest(t, name, fakes.Layout{Workers: 1}, func(t *testing.T, f *rig.Fixture) {
-			host := f.Site.Host("ncn-w001")
-			wantReports := 3 // before the disruption, the return and the next node
-			if !hasTests {
-				wantReports = 0
-				f.Site.Platform.Tests = nil
-				err := ncn.Rebuild(t.Context(), host, ncn.Worker, ncn.Spec{Validate: &ncn.ValidateArgs{}})
-				require.ErrorIs(t, err, lifecycle.Invalid)
-				require.Empty(t, f.Calls())
-			}
+	rig.Subtest(t, "with tests", fakes.Layout{Workers: 1}, func(t *testing.T, f *rig.Fixture) {
+		host := f.Site.Host("ncn-w001")
 
-			p, err := rig.PlanHost(t.Context(), host, ncn.OpRebuild, ncn.Worker)
-			require.NoError(t, err)
-			ids := rig.PlanStepIDs(p)
-			beforeReturn := ids[slices.Index(ids, "wait-healthy"):slices.Index(ids, "uncordon")]
-			require.Equal(t, hasTests, slices.Contains(beforeReturn, "check-validate"))
+		require.Contains(t, dryRunStepsBeforeReturn(t, host), "check-validate")
+		require.Equal(t, 3, rebuildAndCountReports(t, host), "before the disruption, the return and the next node")
+	})
 
-			previews, err := engine.DryRun(t.Context(), p)
-			require.NoError(t, err)
-			for _, step := range previews {
-				require.NotEqual(t, lifecycle.OutcomeRefused, step.Verdict, "%s: %s", step.Step, step.Detail)
-			}
+	rig.Subtest(t, "without tests", fakes.Layout{Workers: 1}, func(t *testing.T, f *rig.Fixture) {
+		f.Site.Platform.Tests = nil
+		host := f.Site.Host("ncn-w001")
 
-			var reports int
-			count := ncn.WithReport(func(r *ncn.Report) { reports++; require.True(t, r.Passed()) })
-			require.NoError(t, ncn.Rebuild(t.Context(), host, ncn.Worker, count))
-			require.Equal(t, wantReports, reports)
-		})
+		err := ncn.Rebuild(t.Context(), host, ncn.Worker, ncn.Spec{Validate: &ncn.ValidateArgs{}})
+		require.ErrorIs(t, err, lifecycle.Invalid)
+		require.Empty(t, f.Calls())
+
+		require.NotContains(t, dryRunStepsBeforeReturn(t, host), "check-validate")
+		require.Zero(t, rebuildAndCountReports(t, host))
+	})
+}
+
+// dryRunStepsBeforeReturn requires that a rebuild passes its dry run, and returns its steps from
+// wait-healthy up to the uncordon.
+func dryRunStepsBeforeReturn(t *testing.T, host ncn.Host) []string {
+	t.Helper()
+	plan, err := rig.PlanHost(t.Context(), host, ncn.OpRebuild, ncn.Worker)
+	require.NoError(t, err)
+
+	previews, err := engine.DryRun(t.Context(), plan)
+	require.NoError(t, err)
+	for _, step := range previews {
+		require.NotEqual(t, lifecycle.OutcomeRefused, step.Verdict, "%s: %s", step.Step, step.Detail)
 	}
+
+	ids := rig.PlanStepIDs(plan)
+	return ids[slices.Index(ids, "wait-healthy"):slices.Index(ids, "uncordon")]
+}
+
+// rebuildAndCountReports requires that a rebuild and all of its validations succeed.
+func rebuildAndCountReports(t *testing.T, host ncn.Host) (reports int) {
+	t.Helper()
+	count := ncn.WithReport(func(r *ncn.Report) {
+		reports++
+		require.True(t, r.Passed())
+	})
+	require.NoError(t, ncn.Rebuild(t.Context(), host, ncn.Worker, count))
+	return reports
 }
 
 // A rebuild whose node fails its tests reports them, and disarms the node. The validation times out
@@ -495,7 +509,7 @@ func TestRebuildOfAnUnhealthyNodeFails(t *testing.T) {
 				f.FailGossTest("ncn-w001", "dedicated-drive")
 				if age := time.Since(began()); age >= 30*time.Second && age < time.Hour { // the second run of the suite
 					hasHung.Store(true)
-					time.Sleep(time.Hour)
+					time.Sleep(time.Hour) // past the validation's timeout
 					return lifecycle.Timeout.Errorf("no response")
 				}
 			}
@@ -531,7 +545,7 @@ func TestRebuildCanceledDuringItsValidation(t *testing.T) {
 
 		err := rig.PlanAndRunRebuild(t.Context(), f.Cluster, f.Site.Host("ncn-w001"), nil)
 
-		require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(err), "%failure", err)
+		require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(err), "%v", err)
 		require.Less(t, time.Since(canceledAt), 5*time.Minute)
 	})
 }
@@ -548,7 +562,7 @@ func TestValidateOfANodeThatIsOff(t *testing.T) {
 	rig.Run(t, fakes.Layout{Workers: 1}, func(t *testing.T, f *rig.Fixture) {
 		bmc := power.BMC{Host: f.Machine("ncn-w001").BMC()}
 		require.NoError(t, f.Power().Do(fakes.AllowUnsafe(t.Context()), bmc, power.ActionOff))
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute) // until the power is off
 		began := time.Now()
 
 		_, err := validateWithReport(t.Context(), f.Site.Host("ncn-w001"))
