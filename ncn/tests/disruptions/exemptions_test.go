@@ -58,7 +58,7 @@ func TestParallelDrainsTakeTurnsIfEachIsUncordoned(t *testing.T) {
 			if err := drain(f, node); err != nil {
 				return err
 			}
-			time.Sleep(time.Minute)
+			time.Sleep(time.Minute) // long enough for another drain to start
 			if out, _ := f.Site.UnavailableNodes(t.Context()); len(out) != 1 {
 				t.Errorf("unavailable beside %s: %v", node, out)
 			}
@@ -203,7 +203,7 @@ func TestFailedRepairDoesNotBlockANotReadyWorker(t *testing.T) {
 	rig.Run(t, withWorkers(4), func(t *testing.T, f *rig.Fixture) {
 		stopKubelets(f, "worker1", "worker2")
 		f.AddFailingCheck(ncn.Return, "worker1")
-		require.Error(t, f.Reboot("worker1"))
+		rig.RequireFailedCheck(t, f.Reboot("worker1"), "sensor")
 
 		require.NoError(t, f.Reboot("worker2"))
 
@@ -230,13 +230,13 @@ func TestBriefAPIOutageDoesNotCostANotReadyWorkerItsRepair(t *testing.T) {
 func TestPolicyWithoutEffectChangesNothing(t *testing.T) {
 	tests := map[string]struct {
 		policy  rollout.Policy
-		reboots bool
+		wantErr error
 	}{
-		"none":           {policy: rollout.Policy{}, reboots: true},
-		"MaxConcurrent":  {policy: rollout.Policy{MaxConcurrent: 1}, reboots: true},
-		"NotBefore":      {policy: rollout.Policy{NotBefore: time.Unix(1, 0)}, reboots: true},
-		"Canary":         {policy: rollout.Policy{Canary: 1}, reboots: true},
-		"MaxUnavailable": {policy: oneAtATime()},
+		"none":           {policy: rollout.Policy{}},
+		"MaxConcurrent":  {policy: rollout.Policy{MaxConcurrent: 1}},
+		"NotBefore":      {policy: rollout.Policy{NotBefore: time.Unix(1, 0)}},
+		"Canary":         {policy: rollout.Policy{Canary: 1}},
+		"MaxUnavailable": {policy: oneAtATime(), wantErr: lifecycle.Precondition},
 	}
 
 	for name, tt := range tests {
@@ -246,7 +246,7 @@ func TestPolicyWithoutEffectChangesNothing(t *testing.T) {
 
 			err := f.RebootWith(tt.policy, "worker1")
 
-			require.Equal(t, tt.reboots, err == nil, err)
+			require.ErrorIs(t, err, tt.wantErr)
 		})
 	}
 }
@@ -265,19 +265,26 @@ func TestJobOfDrainedNodesDoesNotDeferThem(t *testing.T) {
 }
 
 func TestPreviewCountsNodesAsTheJobLeavesThem(t *testing.T) {
-	workers := workerNames(4)
-	for op, succeeds := range map[ncn.Op]bool{ncn.OpReboot: true, ncn.OpDrain: false} {
-		rig.Subtest(t, string(op), withWorkers(len(workers)), func(t *testing.T, f *rig.Fixture) {
-			f.Site.Limits.DisruptionDeadline = time.Minute
-			if op == ncn.OpReboot {
-				stopKubelets(f, "worker2")
-			}
+	nodes := workerNames(3)
 
-			preview, err := f.Jobs().Preview(t.Context(), f.NewSpec(op, workers[:3]...))
+	rig.Subtest(t, "a reboot repairs a NotReady node", withWorkers(4), func(t *testing.T, f *rig.Fixture) {
+		f.Site.Limits.DisruptionDeadline = time.Minute
+		stopKubelets(f, "worker2")
 
-			require.NoError(t, err)
-			require.Equal(t, succeeds, preview.Err() == nil, preview.Err())
-			require.Equal(t, succeeds, f.Run(op, workers[:3]...) == nil)
-		})
-	}
+		preview, err := f.Jobs().Preview(t.Context(), f.NewSpec(ncn.OpReboot, nodes...))
+
+		require.NoError(t, err)
+		require.NoError(t, preview.Err())
+		require.NoError(t, f.Run(ncn.OpReboot, nodes...))
+	})
+
+	rig.Subtest(t, "a drain leaves its nodes unavailable", withWorkers(4), func(t *testing.T, f *rig.Fixture) {
+		f.Site.Limits.DisruptionDeadline = time.Minute
+
+		preview, err := f.Jobs().Preview(t.Context(), f.NewSpec(ncn.OpDrain, nodes...))
+
+		require.NoError(t, err)
+		require.Error(t, preview.Err())
+		require.Error(t, f.Run(ncn.OpDrain, nodes...))
+	})
 }

@@ -27,7 +27,8 @@ func TestNothingHealsBetweenTheOperationsOfARebuild(t *testing.T) {
 			for _, op := range f.RebuildOperations(node) {
 				f.RunAll(node, op)
 				if len(f.MaintenanceLocks()) > 0 {
-					require.Error(t, ncn.Reboot(t.Context(), f.SiteWithOtherJournal().Host("ncn-w003")), "after %s", op)
+					err := ncn.Reboot(t.Context(), f.SiteWithOtherJournal().Host("ncn-w003"))
+					require.ErrorAs(t, err, new(*ncn.DisruptionLimitError), "after %s", op)
 					require.NotEmpty(t, f.MaintenanceLocks(), op)
 				}
 			}
@@ -41,29 +42,34 @@ func TestPowerCycleDoesNotReplaceALostLock(t *testing.T) {
 		f.BreakFirmware("worker1")
 		f.DeleteLockTable()
 
-		require.Error(t, f.Run(ncn.OpPowerCycle, "worker1"))
+		require.ErrorIs(t, f.Run(ncn.OpPowerCycle, "worker1"), lifecycle.Precondition)
 		f.Wait(15 * time.Minute)
-		require.Error(t, f.Run(ncn.OpUncordon, "worker1"))
+		require.ErrorIs(t, f.Run(ncn.OpUncordon, "worker1"), lifecycle.Precondition)
 
 		require.False(t, f.TakesPods("worker1"))
 	})
 }
 
 func TestDamagedLockTableReturnsNoFailedNode(t *testing.T) {
-	for _, op := range []string{"uncordoned", "rebuild"} {
-		rig.Subtest(t, op, rig.SmallestCSM(), func(t *testing.T, f *rig.Fixture) {
+	tests := map[string]func(*rig.Fixture) error{
+		"reboot after a manual uncordon": func(f *rig.Fixture) error {
+			f.Kubernetes().Uncordon(rig.Worker)
+			return f.Reboot(rig.Worker)
+		},
+		"rebuild": func(f *rig.Fixture) error {
+			return ncn.Rebuild(f.T.Context(), f.Site.Host(rig.Worker), ncn.Worker, ncn.Unreachable())
+		},
+	}
+
+	for name, repair := range tests {
+		rig.Subtest(t, name, rig.SmallestCSM(), func(t *testing.T, f *rig.Fixture) {
 			f.RunAll(rig.Worker, ncn.OpBackup)
 			f.BreakFirmware(rig.Worker)
 			f.CorruptLockTable()
 			f.Machine(rig.Worker).PowerOff()
 			f.Wait(2 * time.Minute)
 
-			if op == "rebuild" {
-				require.Error(t, ncn.Rebuild(t.Context(), f.Site.Host(rig.Worker), ncn.Worker, ncn.Unreachable()))
-			} else {
-				f.Kubernetes().Uncordon(rig.Worker)
-				require.Error(t, f.Reboot(rig.Worker))
-			}
+			require.ErrorIs(t, repair(f), lifecycle.Incomplete)
 
 			require.False(t, f.TakesPods(rig.Worker))
 		})
@@ -88,7 +94,7 @@ func TestNewerLockTableStopsARunningJob(t *testing.T) {
 	rig.Run(t, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		first := f.AddAction("first", ncn.Drained, func(context.Context, ncn.Task) error {
 			f.ReplaceLockTable(`{"version":2}`)
-			time.Sleep(5 * time.Minute)
+			time.Sleep(5 * time.Minute) // until the job has read the table again
 			return nil
 		})
 		second := f.AddAction("second", ncn.Drained, func(context.Context, ncn.Task) error {
@@ -113,11 +119,11 @@ func TestDeletedLockTableAdmitsNoWaiterBesideALiveOwner(t *testing.T) {
 					overlap.Store(true)
 				}
 				defer running.Add(-1)
-				time.Sleep(65 * time.Second)
+				time.Sleep(65 * time.Second) // until the peer is waiting for its lock
 				if task.Node.Name == node {
 					f.DeleteLockTable()
 				}
-				time.Sleep(8 * time.Minute)
+				time.Sleep(8 * time.Minute) // long enough for the peer to start its action
 				return nil
 			})
 
@@ -142,7 +148,7 @@ func TestPendingCheckKeepsItsParams(t *testing.T) {
 		f.Spec.Checks = []ncn.Use{{Name: "firmware", Params: map[string]any{"min": "2"}}}
 		rig.RequireFailedCheck(t, f.Run(ncn.OpReboot, "worker1"), "firmware")
 
-		require.Error(t, f.Reboot("worker2"))
+		require.ErrorAs(t, f.Reboot("worker2"), new(*ncn.DisruptionLimitError))
 
 		require.False(t, f.TakesPods("worker1"))
 	})
@@ -158,9 +164,9 @@ func TestPowerStaysAsItIsWhileAnActionMayRun(t *testing.T) {
 			<-t.Context().Done()
 			return nil
 		})
-		require.Error(t, f.Reboot(rig.Worker))
+		require.ErrorIs(t, f.Reboot(rig.Worker), lifecycle.Unknown)
 
-		require.Error(t, ncn.PowerCycle(t.Context(), other.Host(rig.Worker)))
+		require.ErrorIs(t, ncn.PowerCycle(t.Context(), other.Host(rig.Worker)), lifecycle.Precondition)
 	})
 
 	for name, call := range map[string]rig.Operation{"off-cycle": ncn.PowerCycle, "off-on": ncn.PowerOn} {
@@ -169,9 +175,9 @@ func TestPowerStaysAsItIsWhileAnActionMayRun(t *testing.T) {
 			flash := f.AddAction("flash", ncn.Off, func(context.Context, ncn.Task) error {
 				return lifecycle.Unknown.Errorf("the BMC still writes")
 			})
-			require.Error(t, f.Reboot(rig.Worker, flash))
+			require.ErrorIs(t, f.Reboot(rig.Worker, flash), lifecycle.Unknown)
 
-			require.Error(t, call(t.Context(), other.Host(rig.Worker)))
+			require.ErrorIs(t, call(t.Context(), other.Host(rig.Worker)), lifecycle.Precondition)
 		})
 	}
 }
@@ -189,10 +195,10 @@ func TestInterruptedVerificationPutsTheTaintBack(t *testing.T) {
 
 	rig.Subtest(t, "unlock of a failed node", rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		f.AddFailingCheck(ncn.Return, "worker1")
-		require.Error(t, f.Reboot("worker1"))
+		rig.RequireFailedCheck(t, f.Reboot("worker1"), "sensor")
 		ctx, stop := context.WithTimeout(t.Context(), time.Minute)
 		defer stop()
-		require.Error(t, ncn.Unlock(ctx, f.Site.Host("worker1")))
+		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(ncn.Unlock(ctx, f.Site.Host("worker1"))))
 
 		f.Kubernetes().Uncordon("worker1")
 
@@ -234,7 +240,7 @@ func TestSeveralCallersHealOneLock(t *testing.T) {
 	for name, shared := range map[string]bool{"one journal": true, "separate journals": false} {
 		rig.Subtest(t, name, withWorkers(len(workers)), func(t *testing.T, f *rig.Fixture) {
 			repair := f.AddFailingCheck(ncn.Return, "worker1")
-			require.Error(t, f.Reboot("worker1"))
+			rig.RequireFailedCheck(t, f.Reboot("worker1"), "sensor")
 			repair()
 			addLatency(f)
 
@@ -256,14 +262,14 @@ func TestServingNodeWithALockKeepsTheLimit(t *testing.T) {
 		repair := f.AddFailingCheck(ncn.NextNode, "worker1")
 		f.Site.Limits.MaxUnavailable = 2
 		f.RunAll("worker2", ncn.OpDrain, ncn.OpPowerOff)
-		require.Error(t, f.Run(ncn.OpUncordon, "worker1"))
+		rig.RequireFailedCheck(t, f.Run(ncn.OpUncordon, "worker1"), "sensor")
 		repair()
 		require.True(t, f.TakesPods("worker1"))
 		policy := oneAtATime()
 		policy.DisruptionDeadline = lifecycle.Duration(5 * time.Minute)
 
 		mostDown := f.MostDown([]string{"worker1", "worker2"}, func() {
-			require.Error(t, f.RebootWith(policy, "worker1"))
+			require.ErrorIs(t, f.RebootWith(policy, "worker1"), lifecycle.Precondition)
 		})
 
 		require.Equal(t, 1, mostDown)
@@ -277,7 +283,7 @@ func TestOneLostReadHidesNoPendingItem(t *testing.T) {
 			flash := f.AddAction("flash", ncn.Off, func(context.Context, ncn.Task) error {
 				return lifecycle.Unknown.Errorf("the BMC still writes")
 			})
-			require.Error(t, f.Reboot("worker1", flash))
+			require.ErrorIs(t, f.Reboot("worker1", flash), lifecycle.Unknown)
 			api := &flakyKube{API: other.Kube}
 			api.left.Store(n)
 			other.Kube = api
@@ -301,14 +307,26 @@ func TestPendingValidationKeepsItsSuites(t *testing.T) {
 		require.ErrorAs(t, err, new(*ncn.ValidationError))
 		require.False(t, f.TakesPods(rig.Worker))
 
-		require.Error(t, f.Reboot("ncn-w003"))
+		require.ErrorAs(t, f.Reboot("ncn-w003"), new(*ncn.DisruptionLimitError))
 		require.False(t, f.TakesPods(rig.Worker))
 	})
 }
 
 func TestLockStaysUntilTheFinalStepsOfAnActionHaveRun(t *testing.T) {
-	for _, how := range []string{"interrupted", "failed"} {
-		rig.Subtest(t, how, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
+	tests := map[string]func(*testing.T, *rig.Fixture){
+		"failed": func(t *testing.T, f *rig.Fixture) {
+			require.ErrorContains(t, f.Run(ncn.OpReboot, "worker1"), "unset")
+		},
+		"interrupted": func(t *testing.T, f *rig.Fixture) {
+			require.Error(t, f.InterruptAfter("untaint", ncn.OpReboot, "worker1"))
+			f.Wait(10 * time.Minute) // until the lock is stale
+			err := ncn.Reboot(t.Context(), f.SiteWithOtherJournal().Host("worker2"))
+			require.ErrorAs(t, err, new(*ncn.DisruptionLimitError))
+		},
+	}
+
+	for name, rebootWithoutFinalStep := range tests {
+		rig.Subtest(t, name, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 			isSet := false
 			set := lifecycle.Step{ID: "set", Effect: lifecycle.Idempotent, Do: func(context.Context) error {
 				isSet = true
@@ -323,13 +341,7 @@ func TestLockStaysUntilTheFinalStepsOfAnActionHaveRun(t *testing.T) {
 			}
 			f.Spec.Actions = []ncn.Use{{Name: "noout"}}
 
-			if how == "failed" {
-				require.Error(t, f.Run(ncn.OpReboot, "worker1"))
-			} else {
-				require.Error(t, f.InterruptAfter("untaint", ncn.OpReboot, "worker1"))
-				f.Wait(10 * time.Minute)
-				require.Error(t, ncn.Reboot(t.Context(), f.SiteWithOtherJournal().Host("worker2")))
-			}
+			rebootWithoutFinalStep(t, f)
 
 			require.True(t, isSet)
 			require.NotEmpty(t, f.MaintenanceLocks())
@@ -343,9 +355,9 @@ func TestCycledStorageNodeStaysUpBesideAFailedOne(t *testing.T) {
 		f.AddFailingCheck(ncn.Return, "ncn-s003")
 		f.Machine("ncn-s003").PowerOff()
 		f.Wait(2 * time.Minute)
-		require.Error(t, f.Reboot("ncn-s003"))
+		rig.RequireFailedCheck(t, f.Reboot("ncn-s003"), "sensor")
 
-		require.Error(t, f.Reboot("ncn-s002"))
+		require.ErrorAs(t, f.Reboot("ncn-s002"), new(*ncn.DisruptionLimitError))
 	})
 }
 
@@ -356,12 +368,12 @@ func TestHealingKeepsTheDeadline(t *testing.T) {
 		f.Site.Checks[0].Name = "rebalanced"
 		f.Site.Checks[0].Timeout = time.Hour
 		repair := f.AddFailingCheck(ncn.Return, "worker1")
-		require.Error(t, f.Reboot("worker1"))
+		rig.RequireFailedCheck(t, f.Reboot("worker1"), "sensor")
 		repair()
 		f.Site.Limits.DisruptionDeadline = time.Minute
 		began := time.Now()
 
-		require.Error(t, f.Reboot("worker2"))
+		require.ErrorAs(t, f.Reboot("worker2"), new(*ncn.DisruptionLimitError))
 
 		require.Less(t, time.Since(began), 5*time.Minute)
 	})
@@ -371,7 +383,7 @@ func TestHealingKeepsTheDeadline(t *testing.T) {
 func TestInterruptedHealingLocksNoNode(t *testing.T) {
 	rig.Run(t, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		repair := f.AddFailingCheck(ncn.Return, "worker1")
-		require.Error(t, f.Reboot("worker1", ncn.WithID("first")))
+		rig.RequireFailedCheck(t, f.Reboot("worker1", ncn.WithID("first")), "sensor")
 		repair()
 		require.Error(t, f.InterruptAfter("untaint", ncn.OpReboot, "worker2"))
 		f.Wait(time.Hour)
@@ -424,8 +436,8 @@ func TestPowerCycleHasPendingTheChecksOfTheSite(t *testing.T) {
 		f.AddFailingCheck(ncn.NextNode, "ncn-s002")
 		f.RunAll("ncn-s002", ncn.OpPowerCycle)
 
-		require.Error(t, f.Reboot("ncn-s003"))
-		require.Error(t, ncn.Reboot(t.Context(), other.Host("ncn-s003")))
+		require.ErrorAs(t, f.Reboot("ncn-s003"), new(*ncn.DisruptionLimitError))
+		require.ErrorAs(t, ncn.Reboot(t.Context(), other.Host("ncn-s003")), new(*ncn.DisruptionLimitError))
 	})
 }
 

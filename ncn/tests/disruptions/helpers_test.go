@@ -72,11 +72,11 @@ type flakyKube struct {
 	left atomic.Int32 // counts down to the read that fails
 }
 
-func (b *flakyKube) Objects(ctx context.Context, q kube.ObjectQuery) ([]kube.Object, error) {
-	if q.Name == disruption.Name && b.left.Add(-1) == 0 {
+func (k *flakyKube) Objects(ctx context.Context, q kube.ObjectQuery) ([]kube.Object, error) {
+	if q.Name == disruption.Name && k.left.Add(-1) == 0 {
 		return nil, lifecycle.Unavailable.Errorf("etcdserver: leader changed")
 	}
-	return b.API.Objects(ctx, q)
+	return k.API.Objects(ctx, q)
 }
 
 // fewSuites leaves one suite out of the default ones.

@@ -185,12 +185,18 @@ func TestNodeOfAnOpenRunIsLeftAloneByAnotherJournal(t *testing.T) {
 	forcedUnlock := func(ctx context.Context, h ncn.Host, _ ...ncn.Option) error {
 		return ncn.Unlock(ctx, h, ncn.Force("it looks dead"))
 	}
-	tests := map[string]rig.Operation{
-		"reboot": ncn.Reboot, "rebuild": ncn.Rebuild, "power cycle": ncn.PowerCycle, "uncordon": ncn.Uncordon,
-		"unlock": forcedUnlock,
+	tests := map[string]struct {
+		call         rig.Operation
+		wantConflict bool
+	}{
+		"reboot":      {call: ncn.Reboot},
+		"rebuild":     {call: ncn.Rebuild},
+		"power cycle": {call: ncn.PowerCycle},
+		"uncordon":    {call: ncn.Uncordon},
+		"unlock":      {call: forcedUnlock, wantConflict: true},
 	}
 
-	for name, call := range tests {
+	for name, tt := range tests {
 		rig.Subtest(t, name, rig.SmallestCSM(), func(t *testing.T, f *rig.Fixture) {
 			var writes int // by the second caller, while the action is running
 			second := make(chan error, 1)
@@ -198,7 +204,7 @@ func TestNodeOfAnOpenRunIsLeftAloneByAnotherJournal(t *testing.T) {
 			f.Site = f.SiteWithOtherJournal()
 			flash := f.AddAction("flash", ncn.Drained, func(context.Context, ncn.Task) error {
 				before := len(f.Calls())
-				go func() { second <- call(t.Context(), other.Host(rig.Worker), ncn.Worker) }()
+				go func() { second <- tt.call(t.Context(), other.Host(rig.Worker), ncn.Worker) }()
 				f.Wait(9 * time.Minute)
 				writes = len(f.Calls()) - before
 				return nil
@@ -206,7 +212,8 @@ func TestNodeOfAnOpenRunIsLeftAloneByAnotherJournal(t *testing.T) {
 
 			first := ncn.Maintain(t.Context(), f.Site.Host(rig.Worker), flash)
 
-			require.Equal(t, name == "unlock", errors.Is(<-second, lifecycle.Conflict))
+			err := <-second
+			require.Equal(t, tt.wantConflict, errors.Is(err, lifecycle.Conflict), "%v", err)
 			require.NoError(t, first)
 			require.Zero(t, writes)
 		})

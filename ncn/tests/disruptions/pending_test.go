@@ -65,7 +65,7 @@ func TestFailedCheckOutlastsTheCordonOfSomebodyElse(t *testing.T) {
 				time.AfterFunc(6*time.Second, func() { tookPods <- !f.IsCordoned("worker2") && f.TakesPods("worker2") })
 			})
 
-			require.Error(t, f.Reboot("worker2"))
+			rig.RequireFailedCheck(t, f.Reboot("worker2"), "sensor")
 
 			require.False(t, <-tookPods)
 			require.False(t, f.TakesPods("worker2"))
@@ -98,16 +98,14 @@ func TestBootedActionRunsAgainAfterARestartByHand(t *testing.T) {
 				}
 				require.Error(t, call(ctx))
 				machine.Reboot()
-				f.Wait(time.Hour)
+				f.Wait(time.Hour) // until the node is up, and its lock is stale
 				repair()
 
-				require.ErrorIs(
-					t,
-					ncn.Unlock(t.Context(), f.SiteWithOtherJournal().Host("worker2")),
-					lifecycle.Precondition,
-				)
-				if end == "interrupted" {
-					require.Error(t, call(t.Context()))
+				err := ncn.Unlock(t.Context(), f.SiteWithOtherJournal().Host("worker2"))
+				require.ErrorIs(t, err, lifecycle.Precondition)
+
+				if end == "interrupted" { // the resumed run fails first; only a new run repeats the action
+					require.ErrorIs(t, call(t.Context()), lifecycle.Incomplete)
 					require.False(t, f.TakesPods("worker2"))
 				}
 				require.NoError(t, call(t.Context()))
@@ -124,7 +122,7 @@ func TestLockHealsOnceItsChecksPass(t *testing.T) {
 			rig.Subtest(t, string(before)+" "+node, rig.LayoutWith(node), func(t *testing.T, f *rig.Fixture) {
 				withoutCheck := f.SiteWithOtherJournal()
 				repair := f.AddFailingCheck(before, node)
-				require.Error(t, f.Reboot(node, ncn.WithID("first")))
+				rig.RequireFailedCheck(t, f.Reboot(node, ncn.WithID("first")), "sensor")
 
 				began := time.Now()
 				var refusal *ncn.DisruptionLimitError
@@ -213,7 +211,7 @@ func TestDeletedLockTableReturnsNoFailedNode(t *testing.T) {
 		f.AddFailingCheck(ncn.Return, "worker1")
 		f.After("power-off", f.DeleteLockTable)
 
-		require.Error(t, f.Reboot("worker1"))
+		rig.RequireFailedCheck(t, f.Reboot("worker1"), "sensor")
 
 		require.Contains(t, f.MaintenanceLocks()[0].Checks, "sensor")
 	})
@@ -258,7 +256,7 @@ func TestTwoFailedNodesCanBeRepairedInTurn(t *testing.T) {
 	rig.Run(t, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		nodes := []string{"worker1", "worker2"}
 		repair := f.AddFailingCheck(ncn.Return, nodes...)
-		require.Error(t, f.RebootWith(rollout.Policy{MaxConcurrent: 2}, nodes...))
+		rig.RequireFailedCheck(t, f.RebootWith(rollout.Policy{MaxConcurrent: 2}, nodes...), "sensor")
 		repair()
 
 		mostDown := f.MostDown(nodes, func() {
@@ -330,8 +328,8 @@ func TestDeadlineWithoutAJournalDoesNotLockAllMasters(t *testing.T) {
 			f.Site.Journal = nil
 			short, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
-			require.Error(t, ncn.Reboot(short, f.Site.Host("master2")))
-			f.Wait(time.Hour)
+			require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(ncn.Reboot(short, f.Site.Host("master2"))))
+			f.Wait(time.Hour) // until the lock is stale
 			require.Equal(t, ncn.LockInterrupted, f.MaintenanceLocks()[0].State)
 
 			require.NoError(t, f.Reboot(next))

@@ -68,7 +68,7 @@ func TestRolloutWaitsForOthers(t *testing.T) {
 			isTooEarly := at.After(takenOut.Add(poll)) && at.Before(returned)
 			require.False(t, isTooEarly, "%s was started at %v, between %v and %v",
 				host, at, takenOut, returned)
-			require.Equal(t, 2, cluster.Machine(host).Generation(), host)
+			require.Equal(t, rig.ReinstalledOnce, cluster.Machine(host).Generation(), host)
 		}
 		require.Len(t, begun, 7)
 		require.Contains(t, fmt.Sprint(waits), "ops")

@@ -119,7 +119,7 @@ func TestChangedNodeStaysOutWhileTheLockTableCannotBeWritten(t *testing.T) {
 	for _, kind := range webhookErrors() {
 		rig.Subtest(t, string(kind), withWorkers(2), func(t *testing.T, f *rig.Fixture) {
 			repair := f.AddFailingCheck(ncn.Return, "worker1")
-			require.Error(t, f.Reboot("worker1"))
+			rig.RequireFailedCheck(t, f.Reboot("worker1"), "sensor")
 			repair()
 			addPinnedWebhook(f, kind)
 
@@ -144,7 +144,7 @@ func TestOutageTimeoutIsTheTotal(t *testing.T) {
 			}, nil)
 			began := time.Now()
 
-			require.Error(t, f.Run(op, "worker1"))
+			require.ErrorIs(t, f.Run(op, "worker1"), lifecycle.Incomplete)
 
 			require.Less(t, time.Since(began), 6*time.Hour)
 			f.OnCall(nil, nil)
