@@ -45,7 +45,7 @@ func TestNothingIsErasedThatCannotReturn(t *testing.T) {
 	}
 
 	for operation, tt := range tests {
-		override := fakes.PowerSetBoot.On(tt.node).Times(1000)
+		override := fakes.PowerSetBoot.On(tt.node).Times(rig.EveryCall)
 		faults := map[string]func(*fakes.Cluster){ // by the expected error text
 			"cannot be loaded":   removeFirstImages,
 			"S3 address":         func(cluster *fakes.Cluster) { stopBalancers(cluster, tt.node) },
@@ -54,7 +54,7 @@ func TestNothingIsErasedThatCannotReturn(t *testing.T) {
 		}
 		for wantText, inject := range faults {
 			rig.Subtest(t, operation+"/"+wantText, rig.CSMWithSpares(fakes.CSM12), func(t *testing.T, f *rig.Fixture) {
-				if operation == "wipe worker" {
+				if tt.op == ncn.OpWipe && tt.node == rig.Worker { // a wipe refuses a worker that is in service
 					require.NoError(t, ncn.Drain(t.Context(), f.Site.Host(tt.node)))
 				}
 				p, err := rig.PlanHost(t.Context(), f.Site.Host(tt.node), tt.op, tt.opts...)
@@ -73,7 +73,7 @@ func TestBMCIsCheckedAgainBeforeTheErasing(t *testing.T) {
 	for _, node := range []string{"ncn-w002", "ncn-m003", "ncn-s002"} {
 		rig.Subtest(t, node, rig.CSMWithSpares(fakes.CSM12), func(t *testing.T, f *rig.Fixture) {
 			// The first check sets and clears the boot override. Every later write fails.
-			f.Fail(fakes.PowerSetBoot.On(node).After(2).Times(1000), lifecycle.Denied)
+			f.Fail(fakes.PowerSetBoot.On(node).After(2).Times(rig.EveryCall), lifecycle.Denied)
 
 			require.ErrorIs(t, ncn.Rebuild(t.Context(), f.Site.Host(node), rig.RoleByName(node)), lifecycle.Denied)
 
@@ -110,7 +110,7 @@ func TestCanReturn(t *testing.T) {
 		})
 		rig.TurnOff(t, f.Cluster, "ncn-w002")
 
-		time.Sleep(2 * time.Minute)
+		time.Sleep(2 * time.Minute) // until the pod is no longer ready
 		require.ErrorIs(t, ncn.CheckBootable(t.Context(), f.Site.Host("ncn-w001")), lifecycle.Unavailable)
 
 		time.Sleep(10 * time.Minute) // until the pod has moved
@@ -121,13 +121,18 @@ func TestCanReturn(t *testing.T) {
 // A storage image is recognized by its name, or because a storage node uses it.
 func TestStorageImageIsRefusedForAWorker(t *testing.T) {
 	image := ncn.Image("boot-images", rig.UnnamedImage)
-	for _, by := range []string{"name", "use"} {
-		rig.Subtest(t, by, rig.CSMWithSpares(fakes.CSM12), func(t *testing.T, f *rig.Fixture) {
-			if by == "name" {
-				f.AddBootImage("boot-images/"+rig.UnnamedImage, "secure-storage-ceph-6.2.29-x86_64.squashfs")
-			} else {
-				require.NoError(t, ncn.SetBootParameters(t.Context(), f.Site.Host("ncn-s003"), image))
-			}
+	tests := map[string]func(*rig.Fixture){
+		"by name": func(f *rig.Fixture) {
+			f.AddBootImage("boot-images/"+rig.UnnamedImage, "secure-storage-ceph-6.2.29-x86_64.squashfs")
+		},
+		"by use": func(f *rig.Fixture) {
+			require.NoError(f.T, ncn.SetBootParameters(f.T.Context(), f.Site.Host("ncn-s003"), image))
+		},
+	}
+
+	for name, markAsStorageImage := range tests {
+		rig.Subtest(t, name, rig.CSMWithSpares(fakes.CSM12), func(t *testing.T, f *rig.Fixture) {
+			markAsStorageImage(f)
 
 			err := ncn.Rebuild(t.Context(), f.Site.Host("ncn-w002"), ncn.Worker, image)
 
@@ -178,37 +183,48 @@ func TestRebootWithoutS3(t *testing.T) {
 
 func TestKilledDuringTheBMCCheck(t *testing.T) {
 	const node = "ncn-w002"
-	for _, then := range []string{"cancel", "resume without the image"} {
-		rig.Subtest(t, then, rig.CSMWithSpares(fakes.CSM12), func(t *testing.T, f *rig.Fixture) {
-			ctx, cancel := context.WithCancel(t.Context())
-			defer cancel()
-			first := f.Journal().Process("first")
-			f.OnCall(nil, func(c fakes.Call) error {
-				if c.Op != fakes.PowerSetBoot {
-					return nil
-				}
-				first.Kill()
-				cancel()
-				f.OnCall(func(fakes.Call) error { return errors.New("killed") }, nil)
-				return errors.New("killed")
-			})
 
-			p, err := rig.PlanHost(ctx, f.Site.Host(node), ncn.OpRebuild, ncn.Worker)
-			require.NoError(t, err)
-			require.Error(t, engine.Run(ctx, p, engine.WithJournal(first)))
-			f.OnCall(nil, nil)
+	rig.Subtest(t, "cancel", rig.CSMWithSpares(fakes.CSM12), func(t *testing.T, f *rig.Fixture) {
+		run := killRebuildDuringBMCCheck(t, f, node)
 
-			if then == "cancel" {
-				require.NoError(t, engine.Cancel(t.Context(), p.ID, rig.PlannerOf(f.Site), "test",
-					engine.WithJournal(f.Journal())))
-			} else {
-				removeFirstImages(f.Cluster)
-				require.ErrorIs(t, rig.ResumeRun(t.Context(), f.Site, p.ID), lifecycle.Incomplete)
-			}
+		err := engine.Cancel(t.Context(), run, rig.PlannerOf(f.Site), "test", engine.WithJournal(f.Journal()))
 
-			rig.RequireNotErased(t, f.Cluster, node)
-		})
-	}
+		require.NoError(t, err)
+		rig.RequireNotErased(t, f.Cluster, node)
+	})
+
+	rig.Subtest(t, "resume without the image", rig.CSMWithSpares(fakes.CSM12), func(t *testing.T, f *rig.Fixture) {
+		run := killRebuildDuringBMCCheck(t, f, node)
+		removeFirstImages(f.Cluster)
+
+		err := rig.ResumeRun(t.Context(), f.Site, run)
+
+		require.ErrorIs(t, err, lifecycle.Incomplete)
+		rig.RequireNotErased(t, f.Cluster, node)
+	})
+}
+
+// killRebuildDuringBMCCheck kills a rebuild right after it has set its first boot override.
+func killRebuildDuringBMCCheck(t *testing.T, f *rig.Fixture, node string) (run string) {
+	t.Helper()
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	process := f.Journal().Process("first")
+	f.OnCall(nil, func(c fakes.Call) error {
+		if c.Op != fakes.PowerSetBoot {
+			return nil
+		}
+		process.Kill()
+		cancel()
+		f.OnCall(func(fakes.Call) error { return errors.New("killed") }, nil)
+		return errors.New("killed")
+	})
+	defer f.OnCall(nil, nil)
+
+	plan, err := rig.PlanHost(ctx, f.Site.Host(node), ncn.OpRebuild, ncn.Worker)
+	require.NoError(t, err)
+	require.Error(t, engine.Run(ctx, plan, engine.WithJournal(process)))
+	return plan.ID
 }
 
 func TestComputeImageIsRefused(t *testing.T) {

@@ -43,7 +43,7 @@ func TestUpgradeKeepsEncryptionKeys(t *testing.T) {
 				current, err := fakeaccess.MachineOf(f.Machine(m)).Lstat(encryptionDir + "current.yaml")
 				require.NoError(t, err)
 				require.Equal(t, link, current.Link)
-				require.Equal(t, 2, f.Machine(m).Generation())
+				require.Equal(t, rig.ReinstalledOnce, f.Machine(m).Generation())
 				require.True(t, fakeaccess.MachineOf(f.Machine(m)).CanDecryptSecrets())
 			}
 		})

@@ -131,18 +131,22 @@ func TestRebootsFromTwoMachines(t *testing.T) {
 
 // A run is interrupted after its safety check, and other nodes go down before it resumes.
 func TestGateIsRecheckedAfterResume(t *testing.T) {
+	tests := map[string]struct {
+		stopAfter string
+		goDown    []string
+	}{
+		rig.Worker:      {stopAfter: "safe-to-stop", goDown: []string{rig.PeerOf(rig.Worker), "ncn-w001"}},
+		rig.Master:      {stopAfter: "safe-to-stop", goDown: []string{rig.PeerOf(rig.Master)}},
+		rig.StorageNode: {stopAfter: "check-validate-before", goDown: []string{rig.PeerOf(rig.StorageNode)}},
+	}
+
 	for name, operation := range map[string]rig.Operation{"reboot": ncn.Reboot, "rebuild": ncn.Rebuild} {
-		for _, node := range []string{rig.Worker, rig.Master, rig.StorageNode} {
+		for node, tt := range tests {
 			rig.Subtest(t, name+" "+node, rig.CSM(fakes.CSM16), func(t *testing.T, f *rig.Fixture) {
 				boot := f.Machine(node).BootID()
-				step := "safe-to-stop"
-				if node == rig.StorageNode {
-					step = "check-validate-before"
-				}
-				run := rig.StopOpAfter(t, step, operation, f.Site.Host(node), rig.RoleByName(node))
-				rig.TurnOff(t, f.Cluster, rig.PeerOf(node))
-				if node == rig.Worker {
-					rig.TurnOff(t, f.Cluster, "ncn-w001")
+				run := rig.StopOpAfter(t, tt.stopAfter, operation, f.Site.Host(node), rig.RoleByName(node))
+				for _, other := range tt.goDown {
+					rig.TurnOff(t, f.Cluster, other)
 				}
 
 				state := lifecycle.StateOf(rig.ResumeRun(t.Context(), f.Site, run))
@@ -203,7 +207,7 @@ func TestANodesOwnFaultDoesNotForbidItsRebuild(t *testing.T) {
 				f.Kubernetes().StopKubelet(node)
 				f.Machine(node).SetServiceEnabled("etcd.service", false)
 			}
-			time.Sleep(time.Hour)
+			time.Sleep(time.Hour) // until the cluster has noticed
 			require.ErrorIs(t, ncn.CheckHealthy(t.Context(), f.Site.Host(node)), lifecycle.Precondition)
 
 			require.NoError(t, ncn.Rebuild(t.Context(), f.Site.Host(node), rig.RoleByName(node)))
@@ -212,14 +216,14 @@ func TestANodesOwnFaultDoesNotForbidItsRebuild(t *testing.T) {
 			masters, ceph := f.FailureTolerance()
 			require.Equal(t, 1, masters)
 			require.Equal(t, 1, ceph)
-			require.Equal(t, 2, f.Machine(node).Generation())
+			require.Equal(t, rig.ReinstalledOnce, f.Machine(node).Generation())
 		})
 	}
 }
 
 func TestRebuildWaitsForVolumes(t *testing.T) {
 	const node = rig.Worker
-	for _, after := range []time.Duration{3 * time.Minute, time.Hour} {
+	for after, wantErr := range map[time.Duration]error{3 * time.Minute: nil, time.Hour: lifecycle.Timeout} {
 		rig.Subtest(t, "detached after "+after.String(), rig.CSM(fakes.CSM16), func(t *testing.T, f *rig.Fixture) {
 			require.NoError(t, f.Kubernetes().SetObject(kube.Object{Meta: kube.Meta{Name: "csi-1"}, JSON: []byte(`{
 				"apiVersion": "storage.k8s.io/v1", "kind": "VolumeAttachment", "metadata": {"name": "csi-1"}, "status": {"attached": true},
@@ -233,11 +237,7 @@ func TestRebuildWaitsForVolumes(t *testing.T) {
 
 			err := ncn.Rebuild(t.Context(), f.Site.Host(node), ncn.Worker)
 
-			if after == time.Hour {
-				require.ErrorIs(t, err, lifecycle.Timeout)
-			} else {
-				require.NoError(t, err)
-			}
+			require.ErrorIs(t, err, wantErr)
 			require.False(t, f.IsCordoned(node))
 			for _, c := range f.Calls() {
 				if c.Name == "ncn.wipe-start" || c.Op == fakes.PowerSet {
@@ -303,7 +303,7 @@ func TestPowerOffChecksGate(t *testing.T) {
 			// Powering on and forced power-offs work without Kubernetes and etcd.
 			f.Site.Kube, f.Site.Etcd = nil, nil
 			require.NoError(t, ncn.PowerOn(t.Context(), f.Site.Host(rig.PeerOf(node))))
-			time.Sleep(time.Hour)
+			time.Sleep(time.Hour) // until the peer is up
 			require.NoError(t, ncn.PowerOff(t.Context(), f.Site.Host(node), ncn.Force("smoke")))
 			require.False(t, f.Machine(node).IsUp())
 
@@ -354,7 +354,7 @@ func TestTwoNodesWithoutKubeletsCanBeRebooted(t *testing.T) {
 		rig.Subtest(t, node, rig.CSM(fakes.CSM16), func(t *testing.T, f *rig.Fixture) {
 			f.Kubernetes().StopKubelet(node)
 			f.Kubernetes().StopKubelet(rig.PeerOf(node))
-			time.Sleep(time.Hour)
+			time.Sleep(time.Hour) // until the cluster has noticed
 
 			require.NoError(t, ncn.Reboot(t.Context(), f.Site.Host(node)))
 			require.NoError(t, ncn.Reboot(t.Context(), f.Site.Host(rig.PeerOf(node))))

@@ -21,7 +21,7 @@ func TestMasterIsNotRebootedWhileAnotherSendsNoHeartbeats(t *testing.T) {
 		layout := fakes.Layout{Kubeadm: true, NoBMC: noBMC, Masters: 3, Workers: 2}
 		rig.Subtest(t, name, layout, func(t *testing.T, f *rig.Fixture) {
 			f.Site.Etcd = nil
-			time.Sleep(time.Hour)
+			time.Sleep(time.Hour) // so that no node or pod has just started
 			boot := f.Machine("master1").BootID()
 			f.After("drain", func() { f.Kubernetes().StopKubelet("master3") })
 
@@ -41,7 +41,7 @@ func TestMasterIsNotRebootedWhileAnotherSendsNoHeartbeats(t *testing.T) {
 
 func TestSilentKubeletDoesNotDelayAMasterIfEtcdCanBeAsked(t *testing.T) {
 	rig.Run(t, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour) // so that no node or pod has just started
 		boot := f.Machine("master1").BootID()
 		f.After("drain", func() { f.Kubernetes().StopKubelet("master3") })
 

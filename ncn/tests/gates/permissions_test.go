@@ -60,13 +60,13 @@ func (e erasure) prepare(t *testing.T) (*fakes.Cluster, *ncn.Site, []ncn.Option)
 	}
 	site := cluster.Site()
 	site.PollInterval = 30 * time.Second
-	time.Sleep(time.Hour)
+	time.Sleep(time.Hour) // so that no node or pod has just started
 
 	opts := []ncn.Option{ncn.AnyRole}
 	if e.isDead {
 		require.NoError(t, ncn.Backup(t.Context(), site.Host(e.node), opts...))
 		rig.CutPower(cluster, e.node)
-		time.Sleep(10 * time.Minute)
+		time.Sleep(10 * time.Minute) // until Kubernetes has noticed
 		opts = append(opts, ncn.Unreachable())
 	}
 	if e.isDead && layout.Kubeadm {
@@ -151,7 +151,7 @@ func TestPermissionRevokedAfterPlanningLeavesTheNodeIntact(t *testing.T) {
 	for _, node := range []string{"master2", "ncn-m002", "ncn-w002"} {
 		layout := fakes.Layout{Masters: 3, Workers: 3, Kubeadm: node == "master2"}
 		rig.Subtest(t, node, layout, func(t *testing.T, f *rig.Fixture) {
-			time.Sleep(time.Hour)
+			time.Sleep(time.Hour) // so that no node or pod has just started
 			f.OnCall(func(call fakes.Call) error {
 				if call.Op == fakes.KubeDeleteNode && rig.IsCordoned(f.Cluster, node) {
 					return lifecycle.Denied.Errorf("forbidden")
@@ -179,8 +179,8 @@ func TestPermissionRevokedAfterPlanningLeavesTheNodeIntact(t *testing.T) {
 func TestPermissionToReadWorkloadsIsNeededUnlessWaived(t *testing.T) {
 	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		n.Cluster.Kubernetes().AddWorkload(memkube.Workload{Kind: "StatefulSet", Name: "db", Replicas: 3})
-		time.Sleep(time.Minute)
-		n.Cluster.Fail(fakes.Match{Op: fakes.KubeRead, Name: "statefulsets", Count: 999}, lifecycle.Denied)
+		time.Sleep(time.Minute) // until the pods are ready
+		n.Cluster.Fail(fakes.Match{Op: fakes.KubeRead, Name: "statefulsets", Count: rig.EveryCall}, lifecycle.Denied)
 
 		require.ErrorIs(t, n.Rebuild(), lifecycle.Denied)
 		n.RequireOldSystem()

@@ -41,7 +41,7 @@ func TestOwnInstallerAndPlatform(t *testing.T) {
 
 			require.NoError(t, ncn.Rebuild(t.Context(), n.Host(), ncn.Worker))
 
-			require.Equal(t, 2, n.Machine.Generation())
+			require.Equal(t, rig.ReinstalledOnce, n.Machine.Generation())
 			require.Equal(t, []ncn.Phase{ncn.BeforeDisruption, ncn.Drained, ncn.Off, ncn.Restored, ncn.Booted}, phases)
 			order := installer.Order
 			require.Equal(t, n.Machine.UUID(), order.UUID)
@@ -57,7 +57,7 @@ func TestOwnInstallerAndPlatform(t *testing.T) {
 			err := ncn.Rebuild(t.Context(), n.Host(), ncn.Worker, ncn.Image(image.Path, image.Version))
 
 			require.ErrorIs(t, err, lifecycle.Incomplete)
-			require.Equal(t, 1, n.Machine.Generation())
+			require.Equal(t, rig.NeverReinstalled, n.Machine.Generation())
 		})
 	})
 
@@ -77,7 +77,7 @@ func TestOwnInstallerAndPlatform(t *testing.T) {
 
 			require.ErrorIs(t, ncn.Rebuild(t.Context(), n.Host(), ncn.Worker), lifecycle.Incomplete)
 
-			require.Equal(t, 1, n.Machine.Generation())
+			require.Equal(t, rig.NeverReinstalled, n.Machine.Generation())
 		})
 	})
 
@@ -97,7 +97,7 @@ func TestOwnInstallerAndPlatform(t *testing.T) {
 				require.NoError(t, jobs.Continue(t.Context(), "job"))
 				require.NoError(t, jobs.Execute(t.Context(), "job"))
 
-				require.Equal(t, 2, n.Machine.Generation())
+				require.Equal(t, rig.ReinstalledOnce, n.Machine.Generation())
 			})
 		})
 	}
@@ -134,7 +134,7 @@ func TestWipeNeedsAnIdentityFile(t *testing.T) {
 	rig.Run(t, rig.CSM(fakes.CSM14), func(t *testing.T, f *rig.Fixture) {
 		f.Site.Platform.IdentityFile = ""
 
-		require.Error(t, ncn.Rebuild(t.Context(), f.Site.Host("ncn-w002"), ncn.Worker))
+		require.ErrorIs(t, ncn.Rebuild(t.Context(), f.Site.Host("ncn-w002"), ncn.Worker), lifecycle.Invalid)
 
 		require.Empty(t, f.Calls())
 	})
@@ -149,7 +149,7 @@ func TestOwnActionRunsOnceAfterTheUpgradeOfItsClass(t *testing.T) {
 			Do: ncn.Func(func(_ context.Context, task ncn.Task) error {
 				nodes = append(nodes, task.Node.Name)
 				require.Equal(t, workers, task.Hosts)
-				require.Equal(t, 2, f.Machine("ncn-w002").Generation())
+				require.Equal(t, rig.ReinstalledOnce, f.Machine("ncn-w002").Generation())
 				return nil
 			}),
 		}}
