@@ -105,7 +105,7 @@ func routeByAddress(f *rig.Fixture, hostname string) (misrouted *[]string) {
 	}
 	f.Site.Exec = rig.ExecFunc(route)
 
-	time.Sleep(time.Hour)
+	time.Sleep(time.Hour) // so that no node or pod has just started
 	return &commands
 }
 
@@ -243,8 +243,9 @@ func TestForgedAddressDefersOnlyItsOwnNode(t *testing.T) {
 
 					require.ErrorIs(t, run(t.Context(), f.Site), lifecycle.Deferred)
 
-					for _, name := range hosts {
-						require.Equal(t, name == "worker2", f.Machine(name).BootID() == boots[name], name)
+					require.Equal(t, boots["worker2"], f.Machine("worker2").BootID())
+					for _, name := range []string{"worker1", "worker3", "master1"} {
+						require.NotEqual(t, boots[name], f.Machine(name).BootID(), name)
 					}
 					require.Empty(t, *misrouted)
 				})

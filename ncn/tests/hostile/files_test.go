@@ -28,7 +28,7 @@ func TestWorkerDoesNotGetTheBackupOfAMaster(t *testing.T) {
 			ctx := t.Context()
 			worker := f.Machine(tt.worker)
 			host := f.Site.Host(tt.worker)
-			time.Sleep(time.Hour)
+			time.Sleep(time.Hour) // so that no node or pod has just started
 			rig.PutFile(t, f.Cluster, tt.master, tt.file, "kind: Pod # only for masters")
 			require.NoError(t, ncn.Backup(ctx, f.Site.Host(tt.master)))
 			require.NoError(t, ncn.Backup(ctx, host))
@@ -78,10 +78,13 @@ func (r orderRecorder) Check(ctx context.Context, o ncn.InstallOrder) error {
 
 // The worker inserts a command substitution into values that end up in the installer's order.
 func TestWorkerPutsNoCodeIntoAnOrder(t *testing.T) {
-	tests := map[string]struct{ command, before string }{
-		"UUID":  {"ncn.inspect", "\nuuid "},
-		"image": {"ncn.inspect", "\nimage-version "},
-		"disks": {"ncn.disks", `"wwn": "`},
+	tests := map[string]struct {
+		command, before string
+		mayBeRefused    bool // otherwise the value is dropped, and the node can still be rebuilt
+	}{
+		"UUID":  {command: "ncn.inspect", before: "\nuuid ", mayBeRefused: true},
+		"image": {command: "ncn.inspect", before: "\nimage-version "},
+		"disks": {command: "ncn.disks", before: `"wwn": "`},
 	}
 
 	for name, tt := range tests {
@@ -105,7 +108,7 @@ func TestWorkerPutsNoCodeIntoAnOrder(t *testing.T) {
 
 				_, err := rig.PlanHost(t.Context(), n.Host(), ncn.OpRebuild, ncn.Worker)
 
-				if name != "UUID" { // the others are dropped, so the node can still be rebuilt
+				if !tt.mayBeRefused {
 					require.NoError(t, err)
 				}
 				require.True(t, hasForged)
@@ -120,7 +123,7 @@ func TestRebuildWithoutFilesRemovesTheStaticPodsOfAnAttacker(t *testing.T) {
 	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		const manifest = "/etc/kubernetes/manifests/backdoor.yaml"
 		n.WriteFile(manifest, "{kind: Pod, metadata: {name: backdoor}, spec: {containers: [{name: sh}]}}")
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour) // until the static pod is running
 
 		require.NoError(t, n.Rebuild(ncn.FromBackup(ncn.NoFiles), ncn.Waive("static-pods", "compromised"),
 			ncn.Accept("file:"+manifest, "compromised")))

@@ -78,13 +78,13 @@ func TestUntypedErrorOfARunnerDoesNotShowThatANodeIsDown(t *testing.T) {
 	rig.Run(t, fakes.Layout{Workers: 3}, func(t *testing.T, f *rig.Fixture) {
 		require.NoError(t, ncn.Backup(t.Context(), f.Site.Host("ncn-w002"), ncn.Worker))
 		f.Kubernetes().StopKubelet("ncn-w002")
-		time.Sleep(10 * time.Minute)
+		time.Sleep(10 * time.Minute) // until the node is NotReady
 		f.Site.Exec = &untypedRunner{Runner: f.Site.Exec, node: "ncn-w002"}
 
 		err := ncn.Rebuild(t.Context(), f.Site.Host("ncn-w002"), ncn.Worker, ncn.Unreachable())
 
 		require.ErrorIs(t, err, errAgent)
-		require.Equal(t, 1, f.Machine("ncn-w002").Generation())
+		require.Equal(t, rig.NeverReinstalled, f.Machine("ncn-w002").Generation())
 	})
 }
 
