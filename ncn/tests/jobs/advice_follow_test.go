@@ -299,13 +299,13 @@ func TestAdviceOfABlockedJobDoesNotContinueAnUpgradeThatWasRolledBack(t *testing
 				stop()
 			}
 		}
-		require.Error(t, f.Jobs().Run(ctx, spec, job.WithID(failedJob)))
+		require.ErrorIs(t, f.Jobs().Run(ctx, spec, job.WithID(failedJob)), lifecycle.Canceled)
 		in.rollBack(ncn.Spec{Policy: rollout.Policy{MaxConcurrent: 2}})
-		require.Error(t, f.Reboot("master1", ncn.WithID(blockedJob)))
+		require.ErrorAs(t, f.Reboot("master1", ncn.WithID(blockedJob)), new(*ncn.DisruptionLimitError))
 
 		in.follow(blockedJob)
 
-		require.Equal(t, 1, f.Machine("worker2").Generation())
+		require.Equal(t, rig.NeverReinstalled, f.Machine("worker2").Generation())
 	})
 }
 
@@ -399,7 +399,7 @@ func TestAdviceEndsTheLockOfARetiredNode(t *testing.T) {
 		f.Site = rig.PlainSite(f.Cluster)
 		f.Site.Inventory = kube.Inventory{API: f.Kube()}
 		in.failAndRetire(f.NewSpec(ncn.OpReboot, in.node))
-		require.Error(t, f.Reboot("worker2", ncn.WithID(blockedJob)))
+		require.ErrorAs(t, f.Reboot("worker2", ncn.WithID(blockedJob)), new(*ncn.DisruptionLimitError))
 
 		in.requireRecovery(blockedJob)
 	})

@@ -73,7 +73,7 @@ func TestInterruptedJobWhoseInstallerWasNeverAdmittedIsNotCanceled(t *testing.T)
 
 			in.isRunStale = true
 			in.requireRecovery(failedJob)
-			require.Equal(t, 2, f.Machine(in.node).Generation())
+			require.Equal(t, rig.ReinstalledOnce, f.Machine(in.node).Generation())
 		})
 	}
 }

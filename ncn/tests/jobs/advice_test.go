@@ -94,7 +94,7 @@ func TestAdviceToUncordonAFailedNodeHasACondition(t *testing.T) {
 				Hosts:       []string{"ncn-w001"},
 				BootTimeout: lifecycle.Duration(tt.bootTimeout),
 			}
-			require.Error(t, jobs.Run(t.Context(), spec, job.WithID("j")))
+			require.ErrorIs(t, jobs.Run(t.Context(), spec, job.WithID("j")), lifecycle.Timeout)
 
 			status, err := jobs.Get(t.Context(), "j", job.WithSteps)
 

@@ -39,11 +39,11 @@ func TestOverviewHasTheBlockerOfAStep(t *testing.T) {
 		addBusyCheck(f)
 		ended := make(chan error)
 		go func() { ended <- ncn.Reboot(t.Context(), f.Site.Host("worker1"), ncn.WithID("T")) }()
-		time.Sleep(5 * time.Minute)
+		time.Sleep(5 * time.Minute) // until the job is waiting for the check
 
 		status, err := jobs.Get(t.Context(), "T", job.WithOverview)
 
-		require.Error(t, <-ended)
+		rig.RequireFailedCheck(t, <-ended, "quiet")
 		require.NoError(t, err)
 		require.Contains(t, status.Hosts[0].Blocker, "busy")
 	})

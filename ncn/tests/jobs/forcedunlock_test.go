@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/internal/test/rig"
 	"github.com/ncnkit/lifecycle/job"
@@ -112,7 +113,7 @@ func TestJobFinishesANodeThatWasUnlockedAndRepairedByOtherJobs(t *testing.T) {
 
 		in.requireContinueFinishes()
 
-		require.Equal(t, 2, f.Machine(in.node).Generation())
+		require.Equal(t, rig.ReinstalledOnce, f.Machine(in.node).Generation())
 	})
 }
 
@@ -122,7 +123,7 @@ func TestRebootHaltsAtTheCordonOfAForcedUnlock(t *testing.T) {
 		in.failAndUnlock(ncn.OpReboot, "check")
 		began := time.Now()
 
-		require.Error(t, in.take(failedJob, job.Advice{Remedy: job.RemedyContinue}))
+		require.ErrorIs(t, in.take(failedJob, job.Advice{Remedy: job.RemedyContinue}), lifecycle.Incomplete)
 
 		require.Less(t, time.Since(began), time.Minute)
 		require.True(t, f.IsCordoned(in.node))
@@ -143,7 +144,7 @@ func TestAdviceUncordonsANodeThatWasUnlockedBeforeItsRebuildChangedIt(t *testing
 		in.follow(failedJob)
 
 		require.NoError(t, f.Jobs().Execute(t.Context(), failedJob), "the job is done")
-		require.Equal(t, 2, f.Machine(in.node).Generation())
+		require.Equal(t, rig.ReinstalledOnce, f.Machine(in.node).Generation())
 	})
 }
 

@@ -52,29 +52,46 @@ func TestControllerLeavesItsOwnNodeToOthers(t *testing.T) {
 			require.Len(t, f.Calls(), calls)
 
 			require.NoError(t, rig.NewJobService(newSiteOnNode(f.Cluster, "ncn-m003")).Execute(t.Context(), id))
-			require.Equal(t, 2, f.Machine("ncn-m001").Generation())
+			require.Equal(t, rig.ReinstalledOnce, f.Machine("ncn-m001").Generation())
 		})
 	}
 }
 
 func TestJobDoesAllOtherNodesBeforeItsHandover(t *testing.T) {
-	reboot := ncn.Spec{Op: ncn.OpReboot, Hosts: threeWorkers, Policy: rollout.Policy{Canary: 1}}
 	layout := fakes.Layout{Release: fakes.CSM12, Masters: 3, Workers: 3}
+	tests := map[string]struct {
+		spec     ncn.Spec
+		wantLeft []string
+	}{
+		"ncn-m002": {
+			spec:     rig.UpgradeSpec(rig.NineNodes[:6]...),
+			wantLeft: []string{"ncn-m002", ncn.PostKubernetes},
+		},
+		"ncn-w001": {
+			spec:     ncn.Spec{Op: ncn.OpReboot, Hosts: threeWorkers, Policy: rollout.Policy{Canary: 1}},
+			wantLeft: []string{"ncn-w001"},
+		},
+	}
 
-	for local, spec := range map[string]ncn.Spec{"ncn-m002": rig.UpgradeSpec(rig.NineNodes[:6]...), "ncn-w001": reboot} {
+	for local, tt := range tests {
 		rig.Subtest(t, local, layout, func(t *testing.T, f *rig.Fixture) {
 			own := rig.NewJobService(newSiteOnNode(f.Cluster, local))
 			boot := f.Machine(local).BootID()
 
-			require.ErrorAs(t, own.Run(t.Context(), spec, job.WithID("job")), new(*ncn.SelfTargetError))
+			require.ErrorAs(t, own.Run(t.Context(), tt.spec, job.WithID("job")), new(*ncn.SelfTargetError))
 			require.Equal(t, boot, f.Machine(local).BootID())
+			var left []string
 			for host, state := range rig.HostStates(t, own, "job") {
-				require.Equal(t, host == local || host == ncn.PostKubernetes, state != job.HostDone, host)
+				if state != job.HostDone {
+					left = append(left, host)
+				}
 			}
+			require.ElementsMatch(t, tt.wantLeft, left)
 
 			before, err := own.Get(t.Context(), "job", job.WithSteps)
 			require.NoError(t, err)
 			require.True(t, before.NeedsHandover)
+
 			serving, stop := context.WithTimeout(t.Context(), 5*time.Minute)
 			defer stop()
 			require.NoError(t, own.Serve(serving))

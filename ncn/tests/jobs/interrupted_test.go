@@ -2,7 +2,6 @@ package jobs_test
 
 import (
 	"context"
-	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -19,7 +18,7 @@ func TestJobWithoutAProcessIsNotShownAsRunning(t *testing.T) {
 	rig.Run(t, withWorkers(3), func(t *testing.T, f *rig.Fixture) {
 		jobs := f.Jobs()
 		ctx := t.Context()
-		requireActivity := func(want string) {
+		requireActivity := func(want string) (remedies []job.Remedy) {
 			t.Helper()
 			plain, err := jobs.Get(ctx, "reboot")
 			require.NoError(t, err)
@@ -29,20 +28,22 @@ func TestJobWithoutAProcessIsNotShownAsRunning(t *testing.T) {
 			require.NoError(t, err)
 			require.Equal(t, []string{want, want, want}, []string{plain.Activity, detailed.Activity, list[0].Activity})
 
-			advisesContinue := slices.ContainsFunc(detailed.Advice, func(a job.Advice) bool {
-				return a.Remedy == job.RemedyContinue
-			})
-			require.Equal(t, want != "running", advisesContinue)
+			for _, advice := range detailed.Advice {
+				remedies = append(remedies, advice.Remedy)
+			}
+			return remedies
 		}
 
 		_, err := jobs.Submit(ctx, ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"worker1"}}, job.WithID("reboot"))
 		require.NoError(t, err)
-		requireActivity("waiting")
+		remedies := requireActivity("waiting")
+		require.Contains(t, remedies, job.RemedyContinue)
 
 		process, kill := context.WithCancel(ctx)
 		go func() { _ = jobs.Execute(process, "reboot") }()
-		time.Sleep(time.Minute)
-		requireActivity("running")
+		time.Sleep(time.Minute) // until the reboot is under way
+		remedies = requireActivity("running")
+		require.NotContains(t, remedies, job.RemedyContinue)
 
 		var watched []string
 		go func() {
@@ -54,9 +55,10 @@ func TestJobWithoutAProcessIsNotShownAsRunning(t *testing.T) {
 		synctest.Wait()
 
 		kill()
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour) // until the watcher has noticed
 		synctest.Wait()
-		requireActivity("interrupted")
+		remedies = requireActivity("interrupted")
+		require.Contains(t, remedies, job.RemedyContinue)
 		require.Equal(t, []string{"running", "interrupted"}, watched)
 
 		// A conflicting request is not told to wait for a job that is not running.

@@ -64,7 +64,7 @@ func countLists(
 			}
 			f.Kubernetes().AddWorkload(app)
 		}
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute) // until the pods are ready
 
 		api.API = f.Kube()
 		site := &ncn.Site{

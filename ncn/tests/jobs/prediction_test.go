@@ -96,7 +96,11 @@ func TestPreviewDefersTheNodesWhoseDrainIsBlocked(t *testing.T) {
 			require.NoError(t, err)
 			require.Equal(t, listDeferredHosts(status), listDeferredHosts(preview.Job))
 			require.Len(t, preview.Schedule.Deferred, len(listDeferredHosts(status)))
-			require.Equal(t, tt.want == lifecycle.StateFailed, preview.Err() != nil, preview.Err())
+			if tt.want == lifecycle.StateFailed {
+				require.Error(t, preview.Err())
+			} else {
+				require.NoError(t, preview.Err(), "deferred nodes do not fail a preview")
+			}
 		})
 	}
 }
@@ -110,17 +114,16 @@ func TestBackupOfAllNodesGoesOnPastADeadNode(t *testing.T) {
 				return nil
 			})
 			f.Machine("worker1").Crash()
-			time.Sleep(10 * time.Minute)
+			time.Sleep(10 * time.Minute) // until Kubernetes has noticed
 			spec := ncn.Spec{Op: op, Hosts: []string{"worker1", "worker2", "worker3"}}
 
 			err := jobs.Run(t.Context(), spec, job.WithID("all"))
 
 			require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(err))
-			status, err := jobs.Get(t.Context(), "all")
-			require.NoError(t, err)
-			for _, host := range status.Hosts {
-				require.Equal(t, host.Name != "worker1", host.State == job.HostDone, host)
-			}
+			states := rig.HostStates(t, jobs, "all")
+			require.NotEqual(t, job.HostDone, states["worker1"])
+			require.Equal(t, job.HostDone, states["worker2"])
+			require.Equal(t, job.HostDone, states["worker3"])
 		})
 	}
 }

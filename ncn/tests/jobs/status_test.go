@@ -33,7 +33,7 @@ func TestBlockerIsInTheStatus(t *testing.T) {
 		id, err := jobs.Submit(ctx, ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"worker1"}})
 		require.NoError(t, err)
 		go func() { _ = jobs.Serve(ctx) }()
-		time.Sleep(10 * time.Minute)
+		time.Sleep(10 * time.Minute) // until the job is blocked by the PodDisruptionBudget
 
 		status, err := viewer.Get(ctx, id, job.WithSteps)
 
@@ -48,7 +48,7 @@ func TestRefusalKeepsItsTypeWhoeverExecutes(t *testing.T) {
 		jobs := f.Jobs()
 		require.NoError(t, ncn.Backup(ctx, f.Site.Host("worker1")))
 		f.Machine("worker1").PowerOff()
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute) // until the node is down
 		spec := ncn.Spec{Op: ncn.OpRebuild, Role: ncn.Worker, Hosts: []string{"worker1"}}
 
 		dryRun, err := jobs.Preview(ctx, spec)
@@ -111,7 +111,7 @@ func TestErrorsSurviveTheJournal(t *testing.T) {
 
 func TestErrorOfAnOperationNamesTheFailedStep(t *testing.T) {
 	rig.Run(t, fakes.Layout{Workers: 3}, func(t *testing.T, f *rig.Fixture) {
-		f.Fail(fakes.PowerSet.On("ncn-w001").Times(100), lifecycle.Denied)
+		f.Fail(fakes.PowerSet.On("ncn-w001").Times(rig.EveryCall), lifecycle.Denied)
 
 		var failure *lifecycle.Error
 		require.ErrorAs(t, ncn.Rebuild(t.Context(), f.Site.Host("ncn-w001"), ncn.Worker), &failure)
