@@ -86,7 +86,7 @@ func TestHostThatJoinsAClusterAfterPlanningIsNotRebooted(t *testing.T) {
 			lb := addBalancer(f.Site)
 			f.After("action-leave", func() { join(f) })
 
-			require.Error(t, f.Reboot("host1"))
+			require.ErrorIs(t, f.Reboot("host1"), lifecycle.Incomplete)
 
 			require.Empty(t, listRebooted(f))
 			requireAllInService(t, f, lb)
@@ -239,7 +239,7 @@ func TestLoginWithoutRootIsRefusedBeforeAnyChange(t *testing.T) {
 
 func TestControllerIsRecognizedByItsAddress(t *testing.T) {
 	site := &ncn.Site{LocalNode: "203.0.113.5"}
-	require.Error(t, site.CheckNotLocal(ncn.OpReboot, "203.0.113.5"))
+	require.ErrorAs(t, site.CheckNotLocal(ncn.OpReboot, "203.0.113.5"), new(*ncn.SelfTargetError))
 	require.NoError(t, site.CheckNotLocal(ncn.OpReboot, "203.0.113.6"))
 
 	addrs, err := net.InterfaceAddrs()
@@ -247,8 +247,14 @@ func TestControllerIsRecognizedByItsAddress(t *testing.T) {
 	for _, addr := range addrs {
 		ip, _, err := net.ParseCIDR(addr.String())
 		require.NoError(t, err)
-		isRefused := new(ncn.Site).CheckNotLocal(ncn.OpReboot, ip.String()) != nil
-		require.Equal(t, !ip.IsLoopback(), isRefused, ip)
+
+		err = new(ncn.Site).CheckNotLocal(ncn.OpReboot, ip.String())
+
+		if ip.IsLoopback() {
+			require.NoError(t, err, ip)
+		} else {
+			require.ErrorAs(t, err, new(*ncn.SelfTargetError), ip)
+		}
 	}
 }
 

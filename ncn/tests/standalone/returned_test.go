@@ -76,8 +76,8 @@ func TestUnhealthyNodeStaysOutUntilItIsUnlocked(t *testing.T) {
 			lb := addBalancer(f.Site)
 			lb.unhealthy = node
 
-			require.Error(t, f.Reboot(node))
-			require.Error(t, f.Run(ncn.OpUnlock, node))
+			rig.RequireFailedCheck(t, f.Reboot(node), "http")
+			rig.RequireFailedCheck(t, f.Run(ncn.OpUnlock, node), "http")
 			require.True(t, lb.out[node])
 
 			lb.unhealthy = ""
@@ -93,7 +93,7 @@ func TestForcedUnlockLeavesTheNodeOutAndSaysSo(t *testing.T) {
 			f.PollLessOften()
 			lb := addBalancer(f.Site)
 			lb.unhealthy = node
-			require.Error(t, f.Reboot(node))
+			rig.RequireFailedCheck(t, f.Reboot(node), "http")
 			warnings := collectWarnings(f.Site)
 
 			err := ncn.Unlock(t.Context(), f.Site.Host(node), ncn.Force("retired"))
@@ -113,7 +113,7 @@ func TestAbandonedNodeRejoinsAndLeavesAgain(t *testing.T) {
 			lb := addBalancer(f.Site)
 			lb.busy = node
 
-			require.Error(t, f.Reboot(node, ncn.WithID("patch")))
+			rig.RequireFailedCheck(t, f.Reboot(node, ncn.WithID("patch")), "connections")
 			requireAllInService(t, f, lb)
 
 			lb.busy = ""
@@ -195,12 +195,12 @@ func TestProgramWithoutTheActionCannotUnlockTheNode(t *testing.T) {
 			lb := addBalancer(f.Site)
 			lb.busy = node
 			lb.isDown = true
-			require.Error(t, f.Reboot(node))
+			rig.RequireFailedCheck(t, f.Reboot(node), "connections")
 			lb.isDown = false
 			otherProgram := f.SiteWithOtherJournal()
 			otherProgram.Actions = nil
 
-			require.Error(t, ncn.Unlock(t.Context(), otherProgram.Host(node)))
+			require.ErrorIs(t, ncn.Unlock(t.Context(), otherProgram.Host(node)), lifecycle.Precondition)
 			require.Len(t, f.MaintenanceLocks(), 1)
 
 			require.NoError(t, f.Run(ncn.OpUnlock, node))
@@ -222,7 +222,7 @@ func TestUnlockRunsAnActionThatOnlyTheFailedJobRequested(t *testing.T) {
 				}),
 			}}
 			repair := f.AddFailingCheck(ncn.Return, node)
-			require.Error(t, f.Reboot(node, ncn.WithAction("rejoin", map[string]any{"pool": "web"})))
+			rig.RequireFailedCheck(t, f.Reboot(node, ncn.WithAction("rejoin", map[string]any{"pool": "web"})), "sensor")
 			repair()
 
 			require.NoError(t, f.Run(ncn.OpUnlock, node))
@@ -239,7 +239,7 @@ func TestAbandonedNodeStaysOutIfAnEarlierReturnedActionFails(t *testing.T) {
 		lb := addBalancer(f.Site)
 		lb.busy = "host1"
 
-		require.Error(t, f.Reboot("host1"))
+		rig.RequireFailedCheck(t, f.Reboot("host1"), "connections")
 
 		require.True(t, lb.out["host1"])
 		require.Equal(t, []string{"start", "rejoin"}, f.MaintenanceLocks()[0].Actions)
@@ -260,7 +260,7 @@ func TestAbandonedRepairLeavesAnUnhealthyNodeOut(t *testing.T) {
 			lb.unhealthy, lb.busy = "host1", "host1"
 			lb.isDown = false
 
-			require.Error(t, f.Reboot("host1"))
+			rig.RequireFailedCheck(t, f.Reboot("host1"), "connections")
 
 			require.True(t, lb.out["host1"])
 			require.Len(t, f.MaintenanceLocks(), 1)
@@ -277,7 +277,7 @@ func TestWorkerIsUncordonedBeforeItRejoinsAfterAnAbandonedDrain(t *testing.T) {
 			return nil
 		})
 
-		require.Error(t, f.Reboot("worker1", rejoin))
+		rig.RequireFailedCheck(t, f.Reboot("worker1", rejoin), "sensor")
 
 		require.True(t, tookPods)
 		require.Empty(t, f.MaintenanceLocks())
@@ -300,7 +300,7 @@ func TestScriptRunsAlthoughItsCheckPassedAtPlanning(t *testing.T) {
 		})
 
 		lb.busy = "host1"
-		require.Error(t, f.Reboot("host1", ncn.WithID("patch")))
+		rig.RequireFailedCheck(t, f.Reboot("host1", ncn.WithID("patch")), "connections")
 		requireAllInService(t, f, lb)
 
 		lb.busy = ""

@@ -25,7 +25,7 @@ func TestRolloutStopsAtAnUnhealthyHost(t *testing.T) {
 		lb := addBalancer(f.Site)
 		lb.unhealthy = "host2"
 
-		require.Error(t, runRollout(t.Context(), f.Site, "host1", "host2", "host3"))
+		rig.RequireFailedCheck(t, runRollout(t.Context(), f.Site, "host1", "host2", "host3"), "http")
 		require.ErrorAs(t, f.Reboot("host3"), new(*ncn.DisruptionLimitError))
 		require.Equal(t, map[string]bool{"host2": true}, lb.out)
 
@@ -139,7 +139,7 @@ func TestDeadHostCountsAgainstTheLimit(t *testing.T) {
 		f.Machine("host2").PowerOff()
 		f.Wait(time.Minute)
 
-		require.Error(t, runRollout(t.Context(), f.Site, "host1", "host2"))
+		require.ErrorIs(t, runRollout(t.Context(), f.Site, "host1", "host2"), lifecycle.Precondition)
 
 		require.Empty(t, listRebooted(f))
 	})
@@ -150,12 +150,12 @@ func TestSkippedHostStillCountsForOtherJobs(t *testing.T) {
 		f.Site.Limits.DisruptionDeadline = time.Hour
 		lb := addBalancer(f.Site)
 		lb.unhealthy = "host1"
-		require.Error(t, runRollout(t.Context(), f.Site, "host1", "host2"))
+		rig.RequireFailedCheck(t, runRollout(t.Context(), f.Site, "host1", "host2"), "http")
 		require.NoError(t, f.Jobs().Skip(t.Context(), "rollout", "host1", "bad disk"))
 		require.Error(t, runRollout(t.Context(), f.Site, "host1", "host2"), "host1 is still broken")
 		require.Contains(t, listRebooted(f), "host2", "the skip lets its own job proceed")
 
-		require.Error(t, f.Run(ncn.OpReboot, "host3", "host2"))
+		require.ErrorIs(t, f.Run(ncn.OpReboot, "host3", "host2"), lifecycle.Precondition)
 		require.NotContains(t, listRebooted(f), "host3")
 
 		f.Spec.Policy.MaxUnavailable.Count = 2

@@ -95,7 +95,7 @@ func TestLaterRunsUseTheFirstBaseline(t *testing.T) {
 	for name, run := range tests {
 		rig.Subtest(t, name, sshOnly(1), func(t *testing.T, f *rig.Fixture) {
 			service := addRedis(f, "host1")
-			require.Error(t, f.Reboot("host1", addUpdate(f, service.damage), ncn.WithID("patch")))
+			rig.RequireFailedCheck(t, f.Reboot("host1", addUpdate(f, service.damage), ncn.WithID("patch")), "services")
 
 			rig.RequireFailedCheck(t, run(t.Context(), f), "services")
 			rig.RequireFailedCheck(t, run(t.Context(), f), "services")
@@ -130,7 +130,7 @@ func TestAbandonedHostStaysOutIfAServiceHasDied(t *testing.T) {
 		lb.busy = "host1"
 		f.After("record-services", service.damage)
 
-		require.Error(t, f.Reboot("host1"))
+		rig.RequireFailedCheck(t, f.Reboot("host1"), "connections")
 		rig.RequireFailedCheck(t, f.Run(ncn.OpUnlock, "host1"), "services")
 		require.True(t, lb.out["host1"])
 
@@ -202,7 +202,7 @@ func TestServiceThatAnActionStopsIsNotInTheBaseline(t *testing.T) {
 func TestServicesCheckCanBeWaived(t *testing.T) {
 	rig.Run(t, sshOnly(1), func(t *testing.T, f *rig.Fixture) {
 		lb := addBalancer(f.Site)
-		require.Error(t, f.Reboot("host1", addUpdate(f, addRedis(f, "host1").damage)))
+		rig.RequireFailedCheck(t, f.Reboot("host1", addUpdate(f, addRedis(f, "host1").damage)), "services")
 
 		err := ncn.Unlock(t.Context(), f.Site.Host("host1"), ncn.Waive("services", "Redis has moved"))
 
