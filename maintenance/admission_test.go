@@ -11,6 +11,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/test/rig"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/maintenance"
@@ -59,7 +60,7 @@ func TestOneAdmissionRule(t *testing.T) {
 				}
 
 				require.NoError(t, newJobs(cluster.Site()).Execute(ctx, id))
-				require.Equal(t, 2, cluster.Machine(hosts[0]).Generation())
+				require.Equal(t, rig.ReinstalledOnce, cluster.Machine(hosts[0]).Generation())
 			})
 		})
 	}
@@ -135,7 +136,7 @@ func TestSessionWithAMalformedPluginIsRefused(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			site := siteWithPlugins(cluster, newPlugin("flash", ncn.Drained, work))
 
-			_, err := newJobs(site).Preview(t.Context(), newSession("default", site.Actions, "ncn-w001"))
+			_, err := newJobs(site).Preview(t.Context(), newSession(defaultWorkflow, site.Actions, "ncn-w001"))
 
 			require.ErrorIs(t, err, lifecycle.Invalid)
 		})

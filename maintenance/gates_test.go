@@ -22,7 +22,7 @@ func TestSessionWaitsForAHostThatItsPluginRestarted(t *testing.T) {
 		})
 		site := siteWithPlugins(cluster, cycle)
 
-		mostDown, err := runSession(t, cluster, site, "default", "ncn-w001", "ncn-w002", "ncn-w003")
+		mostDown, err := runSession(t, cluster, site, defaultWorkflow, "ncn-w001", "ncn-w002", "ncn-w003")
 
 		require.NoError(t, err)
 		require.Equal(t, 1, mostDown)
@@ -53,7 +53,7 @@ func TestSessionWaitsForAHostThatItsPluginRestarts(t *testing.T) {
 						})
 				}
 
-				mostDown, err := runSession(t, cluster, site, "default", hosts...)
+				mostDown, err := runSession(t, cluster, site, defaultWorkflow, hosts...)
 
 				require.NoError(t, err)
 				require.Equal(t, 1, mostDown)
@@ -88,7 +88,7 @@ func TestSessionOnAControlPlaneWithoutBSS(t *testing.T) {
 			return nil
 		})}
 
-		mostDown, err := runSession(t, cluster, site, "default", "ncn-m002", "ncn-m001")
+		mostDown, err := runSession(t, cluster, site, defaultWorkflow, "ncn-m002", "ncn-m001")
 
 		require.NoError(t, err)
 		require.Equal(t, 1, mostDown)
@@ -105,7 +105,7 @@ func TestSessionChecksGateBeforeEachAction(t *testing.T) {
 		})
 		second := pluginFromFunc("second", func(context.Context, string) error { ran = true; return nil })
 
-		_, err := runSession(t, cluster, siteWithPlugins(cluster, first, second), "default", "ncn-m002")
+		_, err := runSession(t, cluster, siteWithPlugins(cluster, first, second), defaultWorkflow, "ncn-m002")
 
 		require.ErrorIs(t, err, lifecycle.Incomplete)
 		require.False(t, ran)
@@ -155,7 +155,7 @@ func TestPluginNamesDoNotSteerTheGates(t *testing.T) {
 		nothing := func(context.Context, string) error { return nil }
 		site := siteWithPlugins(cluster, pluginFromFunc("lock", nothing), pluginFromFunc("patch", nothing))
 
-		_, err := runSession(t, cluster, site, "default", "ncn-w001")
+		_, err := runSession(t, cluster, site, defaultWorkflow, "ncn-w001")
 
 		require.NoError(t, err)
 	})
@@ -169,7 +169,7 @@ func TestFailedMaintenanceScriptKeepsTheCordon(t *testing.T) {
 		})
 		site := siteWithPlugins(cluster, newPlugin("firmware", ncn.Drained, ncn.Script{Run: "flash"}))
 
-		_, err := runSession(t, cluster, site, "default", "ncn-w002")
+		_, err := runSession(t, cluster, site, defaultWorkflow, "ncn-w002")
 
 		require.ErrorIs(t, err, lifecycle.Internal)
 		cluster.requireCordoned(t, "ncn-w002")
@@ -181,10 +181,9 @@ func TestHostStaysCordonedAfterAnUnknownOutcome(t *testing.T) {
 		cluster := newTestCluster(t, nineNodes())
 		lost := pluginFromFunc("firmware", func(context.Context, string) error { return lifecycle.Unknown })
 
-		_, err := runSession(t, cluster, siteWithPlugins(cluster, lost), "default", "ncn-w001")
+		_, err := runSession(t, cluster, siteWithPlugins(cluster, lost), defaultWorkflow, "ncn-w001")
 
-		require.Error(t, err)
-		n, _ := cluster.Kubernetes().Node("ncn-w001")
-		require.True(t, n.Unschedulable)
+		require.ErrorIs(t, err, lifecycle.Unknown)
+		cluster.requireCordoned(t, "ncn-w001")
 	})
 }

@@ -189,15 +189,23 @@ func (c *testCluster) requireCordoned(t *testing.T, hosts ...string) {
 	t.Helper()
 	nodes, err := c.Kube().Nodes(t.Context())
 	require.NoError(t, err)
-	for _, n := range nodes {
-		require.Equal(t, slices.Contains(hosts, n.Name), n.Unschedulable, n.Name)
+
+	var cordoned []string
+	for _, node := range nodes {
+		if node.Unschedulable {
+			cordoned = append(cordoned, node.Name)
+		}
 	}
+	require.ElementsMatch(t, hosts, cordoned)
 }
 
 func (c *testCluster) requireNoHostCordoned(t *testing.T) {
 	t.Helper()
 	c.requireCordoned(t)
 }
+
+// defaultWorkflow drains each host and runs the plug-ins, without a reboot.
+const defaultWorkflow = "default"
 
 // newSession returns a session that is due, and names the plug-ins for each host.
 func newSession(workflow string, plugins []ncn.Action, hosts ...string) maintenance.Session {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/test/rig"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/maintenance"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -23,14 +24,16 @@ func TestNewSessionDoesNotJoinLastMonthsSession(t *testing.T) {
 		jobs := job.New(cluster.Journal(), maintenance.Kind(maintenance.Config{Site: siteWithPlugins(cluster, flash)}))
 		session := sessionForAllWorkers(t)
 		session.Actions = []maintenance.Action{{Plugin: "flash", Type: maintenance.ActionHost}}
+
 		alive, die := context.WithCancel(ctx)
 		defer die()
-		require.Error(t, jobs.With(lifecycle.WithObserver(func(e lifecycle.Event) {
+		dieAtUncordon := lifecycle.WithObserver(func(e lifecycle.Event) {
 			if e.Step == "uncordon" {
 				die()
 			}
-		})).Run(alive, session))
-		time.Sleep(30 * 24 * time.Hour)
+		})
+		require.ErrorIs(t, jobs.With(dieAtUncordon).Run(alive, session), lifecycle.Canceled)
+		time.Sleep(rig.Month)
 
 		_, err := jobs.Submit(ctx, session, job.JoinLate())
 

@@ -106,7 +106,7 @@ func TestProgramThatIsDoneLeavesItsHostInService(t *testing.T) {
 		site := siteWithPlugins(cluster, done)
 		site.ControllerExec = nil // run real processes
 
-		require.NoError(t, newJobs(site).Run(ctx, newSession("default", site.Actions, "ncn-w001")))
+		require.NoError(t, newJobs(site).Run(ctx, newSession(defaultWorkflow, site.Actions, "ncn-w001")))
 
 		require.Empty(t, cluster.Calls())
 	})
@@ -160,23 +160,27 @@ func TestPinnedDownload(t *testing.T) {
 		service.DownloadDir = t.TempDir()
 		const url = "https://example.org/sw.tar.gz"
 		good := sha256.Sum256([]byte(url))
-		tests := map[string]string{
-			hex.EncodeToString(good[:]):                     "MAINTENANCE_DONE",
-			hex.EncodeToString(bytes.Repeat([]byte{1}, 32)): "MAINTENANCE_FAILED",
+		tests := []struct {
+			pin                    []byte
+			wantState              string
+			wantFiles, wantActions int
+		}{
+			{pin: good[:], wantState: "MAINTENANCE_DONE", wantFiles: 1, wantActions: 3},
+			{pin: bytes.Repeat([]byte{1}, sha256.Size), wantState: "MAINTENANCE_FAILED"},
 		}
 
-		for pin, want := range tests {
+		for _, tt := range tests {
 			session := sessionForAllWorkers(t)
-			session.Download = []string{url + "#sha256=" + pin}
+			session.Download = []string{url + "#sha256=" + hex.EncodeToString(tt.pin)}
 
 			id, err := service.jobs().Submit(ctx, session)
 			require.NoError(t, err)
 
-			require.Equal(t, want, waitForSession(t, service, id))
+			require.Equal(t, tt.wantState, waitForSession(t, service, id))
 			files, err := os.ReadDir(filepath.Join(service.DownloadDir, "maintenance-"+id))
 			require.NoError(t, err)
-			require.Equal(t, want == "MAINTENANCE_DONE", len(files) == 1)
-			require.Equal(t, want == "MAINTENANCE_DONE", len(cluster.takeCompleted()) == 3)
+			require.Len(t, files, tt.wantFiles)
+			require.Len(t, cluster.takeCompleted(), tt.wantActions)
 		}
 
 		invalidURLs := []string{
@@ -224,12 +228,13 @@ func TestPluginFromAnArchive(t *testing.T) {
 		file          string
 		allow, pin    bool
 		refused, want string
+		wantRuns      int
 	}{
-		"supplied":       {file: "plugins/flash", allow: true, pin: true, want: "MAINTENANCE_DONE"},
+		"supplied":       {file: "plugins/flash", allow: true, pin: true, want: "MAINTENANCE_DONE", wantRuns: 1},
 		"not allowed":    {file: "plugins/flash", pin: true, refused: "no plug-in", want: ""},
 		"not pinned":     {file: "plugins/flash", allow: true, refused: "no plug-in", want: ""},
 		"another name":   {file: "plugins/other", allow: true, pin: true, want: "MAINTENANCE_FAILED"},
-		"path traversal": {file: "../../../flash", allow: true, pin: true, want: "MAINTENANCE_DONE"},
+		"path traversal": {file: "../../../flash", allow: true, pin: true, want: "MAINTENANCE_DONE", wantRuns: 1},
 	}
 
 	for name, tt := range tests {
@@ -243,6 +248,7 @@ func TestPluginFromAnArchive(t *testing.T) {
 				service.DownloadDir = t.TempDir()
 				service.ArchivePlugins = tt.allow
 				service.Site.ControllerExec = nil // run real processes
+
 				session := sessionForAllWorkers(t)
 				session.Hosts = []string{"ncn-w001"}
 				session.Actions = []maintenance.Action{{Plugin: "flash", Type: maintenance.ActionHost}}
@@ -260,8 +266,8 @@ func TestPluginFromAnArchive(t *testing.T) {
 				require.NoError(t, err)
 				require.Equal(t, tt.want, waitForSession(t, service, id))
 				ran, _ := os.ReadFile(filepath.Join(service.DownloadDir, "maintenance-"+id, ".plugins", "flash.ran"))
-				ranOnce := bytes.Count(ran, []byte("\n")) == 1 && bytes.Contains(ran, []byte(`"host":"ncn-w001"`))
-				require.Equal(t, tt.want == "MAINTENANCE_DONE", ranOnce, "%s", ran)
+				require.Equal(t, tt.wantRuns, bytes.Count(ran, []byte("\n")), "%s", ran)
+				require.Equal(t, tt.wantRuns, bytes.Count(ran, []byte(`"host":"ncn-w001"`)), "%s", ran)
 				cluster.requireNoHostCordoned(t)
 			})
 		})
@@ -284,7 +290,7 @@ func TestPluginNamedLikeAStep(t *testing.T) {
 				service.ArchivePlugins = true
 				service.Site.ControllerExec = nil // run real processes
 
-				for _, workflow := range []string{"default", "rebuild"} {
+				for _, workflow := range []string{defaultWorkflow, "rebuild"} {
 					session := sessionForAllWorkers(t)
 					session.Workflow = workflow
 					session.Hosts = []string{"ncn-w001"}

@@ -9,24 +9,33 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/test/rig"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/ncn"
 )
+
+// failStep makes every call of a built-in step fail with Denied, until repair is called.
+func (c *testCluster) failStep(step string) (repair func()) {
+	c.OnCall(func(call fakes.Call) error {
+		if call.By.Step == step {
+			return lifecycle.Denied.Errorf("refused")
+		}
+		return nil
+	}, nil)
+	return func() { c.OnCall(nil, nil) }
+}
 
 func TestContinuedSessionRepeatsNoActionAndNoRebuild(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := newTestCluster(t, nineNodes())
 		var ran []string
-		recording := func(name string, phase ncn.Phase, err *error) ncn.Action {
-			return newPlugin(name, phase, ncn.Func(func(context.Context, ncn.Task) error {
-				ran = append(ran, name)
-				return *err
-			}))
-		}
-		var never error
-		broken := lifecycle.Precondition.Errorf("broken")
+		failures := map[string]error{"tune": lifecycle.Precondition.Errorf("broken")}
+		record := ncn.Func(func(_ context.Context, task ncn.Task) error {
+			ran = append(ran, task.Name)
+			return failures[task.Name]
+		})
 		site := cluster.Site()
-		site.Actions = []ncn.Action{recording("firmware", ncn.Drained, &never), recording("tune", ncn.Booted, &broken)}
+		site.Actions = []ncn.Action{newPlugin("firmware", ncn.Drained, record), newPlugin("tune", ncn.Booted, record)}
 		session := newSession("rebuild", site.Actions, "ncn-w001")
 		jobs := newJobs(site)
 		continueSession := func() error {
@@ -35,21 +44,16 @@ func TestContinuedSessionRepeatsNoActionAndNoRebuild(t *testing.T) {
 		}
 
 		// The first attempt fails after the wipe, and the second in the Booted action.
-		cluster.OnCall(func(c fakes.Call) error {
-			if c.By.Step == "power-off" {
-				return lifecycle.Denied.Errorf("refused")
-			}
-			return nil
-		}, nil)
-		require.Error(t, jobs.Run(t.Context(), session, job.WithID("s")))
-		cluster.OnCall(nil, nil)
+		repair := cluster.failStep("power-off")
+		require.ErrorIs(t, jobs.Run(t.Context(), session, job.WithID("s")), lifecycle.Denied)
+		repair()
 		require.ErrorContains(t, continueSession(), "broken")
 
-		broken = nil
+		clear(failures)
 		require.NoError(t, continueSession())
 
 		require.Equal(t, []string{"firmware", "tune", "tune"}, ran)
-		require.Equal(t, 2, cluster.Machine("ncn-w001").Generation())
+		require.Equal(t, rig.ReinstalledOnce, cluster.Machine("ncn-w001").Generation())
 	})
 }
 
@@ -68,19 +72,14 @@ func TestContinueIsTheSameForEveryKindOfJob(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					cluster := newTestCluster(t, nineNodes())
 					jobs := newJobs(cluster.Site())
-					cluster.OnCall(func(c fakes.Call) error {
-						if c.By.Step == failsAt {
-							return lifecycle.Denied.Errorf("refused")
-						}
-						return nil
-					}, nil)
-					require.Error(t, jobs.Run(t.Context(), request, job.WithID("j")))
-					cluster.OnCall(nil, nil)
+					repair := cluster.failStep(failsAt)
+					require.ErrorContains(t, jobs.Run(t.Context(), request, job.WithID("j")), failsAt)
 
+					repair()
 					require.NoError(t, jobs.Continue(t.Context(), "j"))
 					require.NoError(t, jobs.Execute(t.Context(), "j"))
 
-					require.Equal(t, 2, cluster.Machine(host).Generation())
+					require.Equal(t, rig.ReinstalledOnce, cluster.Machine(host).Generation())
 					cluster.requireNoHostCordoned(t)
 				})
 			})
@@ -99,7 +98,7 @@ func TestSessionLeavesTheLocalNodeToAnotherOwner(t *testing.T) {
 			return nil
 		})}
 
-		_, err := runSession(t, cluster, site, "default", "ncn-w001", "ncn-w002")
+		_, err := runSession(t, cluster, site, defaultWorkflow, "ncn-w001", "ncn-w002")
 
 		require.ErrorAs(t, err, new(*ncn.SelfTargetError))
 		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err))

@@ -93,7 +93,12 @@ func (j *cutOffJournal) CheckLease(ctx context.Context, lease journal.Lease) err
 
 // A controller that lives on without its lease ends its program, because a successor runs it again.
 func TestProgramEndsWithTheLease(t *testing.T) {
-	for _, name := range []string{"expired", "cut off"} {
+	tests := map[string]func(*journal.Process, *cutOffJournal){
+		"expired": func(controller *journal.Process, _ *cutOffJournal) { controller.ExpireLeases() },
+		"cut off": func(_ *journal.Process, j *cutOffJournal) { j.isCutOff.Store(true) },
+	}
+
+	for name, loseLease := range tests {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			alive := filepath.Join(t.TempDir(), "alive")
@@ -101,6 +106,7 @@ func TestProgramEndsWithTheLease(t *testing.T) {
 			plan := planFromWork(maintenance.Program("/bin/sh", "-c", `
 				case $(cat) in *'"do":"check"'*) echo '{"done": false}'; exit;; esac
 				sleep 300 >"$0"`, alive), nil)
+
 			controller := journal.NewMemory().Process("first")
 			j := &cutOffJournal{Journal: controller}
 			ended := make(chan error, 1)
@@ -109,11 +115,7 @@ func TestProgramEndsWithTheLease(t *testing.T) {
 			require.NoError(t, err)
 			defer pipe.Close()
 
-			if name == "expired" {
-				controller.ExpireLeases()
-			} else {
-				j.isCutOff.Store(true)
-			}
+			loseLease(controller, j)
 
 			// The pipe closes when the program ends.
 			require.NoError(t, pipe.SetReadDeadline(time.Now().Add(2*time.Minute)))
