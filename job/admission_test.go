@@ -79,17 +79,22 @@ func TestAdmission(t *testing.T) {
 				_, previewErr := other.Preview(t.Context(), tt.second)
 				second, err := other.Submit(t.Context(), tt.second)
 
-				if tt.want == refused {
+				switch tt.want {
+				case admitted:
+					require.NoError(t, previewErr)
+					require.NoError(t, err)
+					require.NotEqual(t, first, second)
+				case joined:
+					require.NoError(t, previewErr)
+					require.NoError(t, err)
+					require.Equal(t, first, second)
+				case refused:
 					requireLockedBy(t, first, previewErr)
 					requireLockedBy(t, first, err)
 					all, err := other.List(t.Context(), job.Filter{})
 					require.NoError(t, err)
 					require.Len(t, all, 1, "a refusal leaves no job")
-					return
 				}
-				require.NoError(t, previewErr)
-				require.NoError(t, err)
-				require.Equal(t, tt.want == joined, first == second)
 			})
 		})
 	}
@@ -139,7 +144,7 @@ func TestJobYieldsToARunThatBeginsDuringItsAdmission(t *testing.T) {
 		ran := make(chan error, 1)
 		j := &hookedJournal{Journal: site.store.Process("slow"), afterFind: func() {
 			go func() { ran <- engine.Run(t.Context(), site.newPlan("w1"), engine.WithJournal(site.store)) }()
-			time.Sleep(time.Minute)
+			time.Sleep(time.Minute) // until the run has locked w1
 		}}
 
 		id, err := job.New(j, site.jobKind()).Submit(t.Context(), newFlashSpec("w1"), job.WithID("j"))
@@ -147,7 +152,7 @@ func TestJobYieldsToARunThatBeginsDuringItsAdmission(t *testing.T) {
 
 		require.ErrorContains(t, site.startServer(t).waitForJob(t, id).Err(), "single-run")
 		require.NoError(t, <-ran)
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour) // long enough for the job to flash w1 again
 		site.requireFlashedRuns(t, 1)
 	})
 }
@@ -159,7 +164,7 @@ func TestControlsThatTakeHostsUpAreAdmitted(t *testing.T) {
 		ctx := t.Context()
 		client := site.startClient(t)
 		failed := client.mustSubmit(t, newFlashSpec("w1"))
-		require.Error(t, client.Execute(ctx, failed))
+		require.ErrorIs(t, client.Execute(ctx, failed), lifecycle.Incomplete)
 		held := client.mustSubmit(t, newFlashSpec("w2", "w3"))
 		require.NoError(t, client.Hold(ctx, held, "w2", "DIMM"))
 

@@ -87,9 +87,6 @@ const allEffects = "drain wipe install undo "
 
 func TestNoEffectBeginsAfterARequest(t *testing.T) {
 	type control func(*job.Service, context.Context, string, string) error
-	controls := map[string]control{
-		"cancel": (*job.Service).Cancel, "delete": (*job.Service).Delete, "stop": (*job.Service).Stop,
-	}
 	tests := map[string]struct{ canceled, stopped string }{
 		"drain intent":      {canceled: "", stopped: ""},
 		"wipe precondition": {canceled: "drain undo ", stopped: "drain "},
@@ -99,51 +96,73 @@ func TestNoEffectBeginsAfterARequest(t *testing.T) {
 	}
 
 	for moment, want := range tests {
-		for name, send := range controls {
+		runAndSend := func(t *testing.T, send control) (*eraser, *job.Service, error) {
+			e, jobs := newEraser("a")
+			operator := job.New(e.Journal)
+			sendOnce := sync.OnceValue(func() error { return send(operator, t.Context(), "j", "test") })
+			e.at = func(_, reached string) {
+				if reached == moment {
+					_ = sendOnce()
+				}
+			}
+
+			err := jobs.Run(t.Context(), waitSpec{}, job.WithID("j"))
+			require.NoError(t, sendOnce())
+			return e, jobs, err
+		}
+
+		for name, send := range map[string]control{"cancel": (*job.Service).Cancel, "delete": (*job.Service).Delete} {
 			t.Run(name+" at "+moment, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					e, jobs := newEraser("a")
-					operator := job.New(e.Journal)
-					sendOnce := sync.OnceValue(func() error { return send(operator, t.Context(), "j", "test") })
-					e.at = func(_, now string) {
-						if now == moment {
-							_ = sendOnce()
-						}
-					}
+					e, _, err := runAndSend(t, send)
 
-					err := jobs.Run(t.Context(), waitSpec{}, job.WithID("j"))
-
-					require.NoError(t, sendOnce())
-					if name != "stop" {
-						require.ErrorIs(t, err, lifecycle.Canceled)
-						require.Equal(t, want.canceled, e.effects["a"])
-						return
-					}
-					require.Equal(t, want.stopped, e.effects["a"])
-
-					if err != nil {
-						require.NoError(t, jobs.Continue(t.Context(), "j"))
-						require.NoError(t, jobs.Execute(t.Context(), "j"))
-					}
-					require.Equal(t, allEffects, e.effects["a"])
+					require.ErrorIs(t, err, lifecycle.Canceled)
+					require.Equal(t, want.canceled, e.effects["a"])
 				})
 			})
 		}
+
+		t.Run("stop at "+moment, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				e, jobs, err := runAndSend(t, (*job.Service).Stop)
+				require.Equal(t, want.stopped, e.effects["a"])
+
+				if err != nil { // the job has stopped before its end
+					require.NoError(t, jobs.Continue(t.Context(), "j"))
+					require.NoError(t, jobs.Execute(t.Context(), "j"))
+				}
+				require.Equal(t, allEffects, e.effects["a"])
+			})
+		})
 	}
 }
 
 // A job is stopped while one host is intact and one is erased. The next request arrives while it is
 // still finishing the erased host.
 func TestJobThatFinishesAHostTakesFurtherRequests(t *testing.T) {
-	tests := map[string]map[string]string{
-		"nothing":   {"intact": "drain ", "erased": allEffects},
-		"wind down": {"intact": "drain ", "erased": allEffects},
-		"continue":  {"intact": allEffects, "erased": allEffects},
-		"cancel":    {"intact": "drain undo ", "erased": "drain wipe undo "},
+	onlyErasedIsFinished := map[string]string{"intact": "drain ", "erased": allEffects}
+	tests := map[string]struct {
+		windsDown   bool // the owner winds down, instead of an operator stopping the job
+		next        func(context.Context, *job.Service) error
+		wantState   lifecycle.State
+		wantEffects map[string]string
+	}{
+		"nothing":   {wantState: lifecycle.StateOpen, wantEffects: onlyErasedIsFinished},
+		"wind down": {windsDown: true, wantState: lifecycle.StateOpen, wantEffects: onlyErasedIsFinished},
+		"continue": {
+			next:        func(ctx context.Context, jobs *job.Service) error { return jobs.Continue(ctx, "j") },
+			wantState:   lifecycle.StateDone,
+			wantEffects: map[string]string{"intact": allEffects, "erased": allEffects},
+		},
+		"cancel": {
+			next:        func(ctx context.Context, jobs *job.Service) error { return jobs.Cancel(ctx, "j", "test") },
+			wantState:   lifecycle.StateCanceled,
+			wantEffects: map[string]string{"intact": "drain undo ", "erased": "drain wipe undo "},
+		},
 	}
 
-	for then, want := range tests {
-		t.Run(then, func(t *testing.T) {
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				e, jobs := newEraser("intact", "erased")
 				delays := map[string]time.Duration{
@@ -151,32 +170,26 @@ func TestJobThatFinishesAHostTakesFurtherRequests(t *testing.T) {
 					"erased install precondition": 5 * time.Minute,
 				}
 				e.at = func(host, moment string) { time.Sleep(delays[host+" "+moment]) }
+
 				ctx := t.Context()
 				windDown := make(chan struct{})
 				owner := jobs.With(lifecycle.WithWindDown(windDown))
 				ended := make(chan error)
 				go func() { ended <- owner.Run(ctx, waitSpec{}, job.WithID("j")) }()
-				time.Sleep(time.Minute)
+				time.Sleep(time.Minute) // both hosts are in their delays
 
-				if then == "wind down" {
+				if tt.windsDown {
 					close(windDown)
 				} else {
 					require.NoError(t, jobs.Stop(ctx, "j", "test"))
 				}
-				time.Sleep(2 * time.Minute)
-
-				state := lifecycle.StateOpen
-				switch then {
-				case "continue":
-					state = lifecycle.StateDone
-					require.NoError(t, jobs.Continue(ctx, "j"))
-				case "cancel":
-					state = lifecycle.StateCanceled
-					require.NoError(t, jobs.Cancel(ctx, "j", "test"))
+				time.Sleep(2 * time.Minute) // only the erased host is still running
+				if tt.next != nil {
+					require.NoError(t, tt.next(ctx, jobs))
 				}
 
-				require.Equal(t, state, lifecycle.StateOf(<-ended))
-				require.Equal(t, want, e.effects)
+				require.Equal(t, tt.wantState, lifecycle.StateOf(<-ended))
+				require.Equal(t, tt.wantEffects, e.effects)
 			})
 		})
 	}

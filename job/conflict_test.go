@@ -29,8 +29,13 @@ func (s *testSite) flashedRuns() (runs []string) {
 }
 
 func TestOwnerLeavesAHostThatAControlHasJustFreed(t *testing.T) {
-	for _, control := range []string{"hold", "cancel"} {
-		t.Run(control, func(t *testing.T) {
+	tests := map[string]func(context.Context, testProcess) error{
+		"hold":   func(ctx context.Context, p testProcess) error { return p.Hold(ctx, "first", "a", "in use") },
+		"cancel": func(ctx context.Context, p testProcess) error { return p.Cancel(ctx, "first", "wrong version") },
+	}
+
+	for name, freeHost := range tests {
+		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				ctx := t.Context()
 				site := newTestSite()
@@ -41,17 +46,13 @@ func TestOwnerLeavesAHostThatAControlHasJustFreed(t *testing.T) {
 					<-ctx.Done()
 					return nil, nil
 				}
-				first := client.mustSubmit(t, newFlashSpec("a"), job.WithID("first"))
+				client.mustSubmit(t, newFlashSpec("a"), job.WithID("first"))
 				site.startServer(t)
 				time.Sleep(time.Second) // the owner is listing the unavailable hosts
 
-				if control == "hold" {
-					require.NoError(t, client.Hold(ctx, first, "a", "another job does it"))
-				} else {
-					require.NoError(t, client.Cancel(ctx, first, "wrong version"))
-				}
+				require.NoError(t, freeHost(ctx, client))
 				_, err := client.Submit(ctx, flashSpec{Hosts: []string{"a"}, Version: "2"}, job.WithID("second"))
-				time.Sleep(time.Hour)
+				time.Sleep(time.Hour) // long enough for both to flash the host
 
 				require.Len(t, site.flashedRuns(), 1, "second Submit: %v", err)
 			})
@@ -75,7 +76,7 @@ func TestUnholdAndASingleRunDoNotBothGoAhead(t *testing.T) {
 
 		require.NoError(t, job.New(j, site.jobKind()).Unhold(ctx, id, "a"))
 
-		require.Error(t, client.Execute(ctx, id))
+		require.ErrorIs(t, client.Execute(ctx, id), lifecycle.Precondition)
 		require.NoError(t, <-single)
 		require.Equal(t, []string{"single-run"}, site.flashedRuns())
 	})
@@ -108,7 +109,7 @@ func TestRetryWhoseClientHangsUpYieldsToARival(t *testing.T) {
 		client := site.startClient(t)
 		id := client.mustSubmit(t, newFlashSpec("a"), job.WithID("job"))
 		require.NoError(t, client.Cancel(ctx, id, "not now"))
-		require.Error(t, client.Execute(ctx, id))
+		require.ErrorIs(t, client.Execute(ctx, id), lifecycle.Canceled)
 
 		request, hangUp := context.WithCancel(ctx)
 		defer hangUp()
@@ -123,7 +124,7 @@ func TestRetryWhoseClientHangsUpYieldsToARival(t *testing.T) {
 
 		require.NoError(t, job.New(j, site.jobKind()).Continue(request, id))
 		site.startServer(t)
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour) // long enough for both to flash the host
 
 		require.Len(t, site.flashedRuns(), 1)
 	})
@@ -157,7 +158,7 @@ func TestRefusedContinueChangesNothing(t *testing.T) {
 		id := client.mustSubmit(t, newFlashSpec("a", "b"))
 		require.NoError(t, client.Hold(ctx, id, "b", "later"))
 		require.NoError(t, client.Cancel(ctx, id, "not now"))
-		require.Error(t, client.Execute(ctx, id))
+		require.ErrorIs(t, client.Execute(ctx, id), lifecycle.Canceled)
 		client.mustSubmit(t, newFlashSpec("b"))
 
 		require.ErrorIs(t, client.Continue(ctx, id), lifecycle.Conflict)
@@ -181,7 +182,9 @@ func TestServeReportsAFailingJournal(t *testing.T) {
 
 		err := job.New(j, site.jobKind()).With(countEvents).Serve(day)
 
-		require.True(t, err != nil || events.Load() > 0, "nothing was reported in 24 hours")
+		if err == nil {
+			require.Positive(t, events.Load(), "nothing was reported in 24 hours")
+		}
 	})
 }
 
@@ -220,7 +223,7 @@ func TestDamagedJobKeepsItsHosts(t *testing.T) {
 		jobs := job.New(journal.NewDir(dir), site.jobKind())
 		done := make(chan error)
 		go func() { done <- jobs.Run(ctx, newFlashSpec("a", "b", "c"), job.WithID("first")) }()
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute) // a and b boot, and c waits
 		flipBit(t, filepath.Join(dir, "runs", "first.jsonl"))
 
 		second := job.New(journal.NewDir(dir), site.jobKind()).Run(ctx, newFlashSpec("c"), job.WithID("second"))
@@ -238,10 +241,10 @@ func TestPruneKeepsTheRunsOfAJob(t *testing.T) {
 		client := site.startClient(t)
 		site.broken["b"] = true
 		// b fails at once, the job 5 minutes later
-		require.Error(t, client.Run(ctx, newFlashSpec("a", "b"), job.WithID("old")))
+		require.ErrorIs(t, client.Run(ctx, newFlashSpec("a", "b"), job.WithID("old")), lifecycle.Incomplete)
 		site.repairHosts()
 		cut := time.Now().Add(-time.Minute)
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour) // so that the second job is clearly the later one
 		require.NoError(t, client.Run(ctx, newFlashSpec("b"), job.WithID("new")))
 
 		_, err := journal.Prune(ctx, site.store, cut)
@@ -310,7 +313,7 @@ func TestIndexAgreesWithAScan(t *testing.T) {
 		for i := range 6 {
 			id := fmt.Sprint("j", i)
 			site.withLock(func() { site.broken["a"] = true })
-			require.Error(t, jobs.Run(ctx, newFlashSpec("a", "b"), job.WithID(id)))
+			require.ErrorIs(t, jobs.Run(ctx, newFlashSpec("a", "b"), job.WithID(id)), lifecycle.Incomplete)
 			requireIndexMatches()
 
 			site.repairHosts()
@@ -318,7 +321,7 @@ func TestIndexAgreesWithAScan(t *testing.T) {
 			requireIndexMatches()
 
 			short, cancel := context.WithTimeout(ctx, time.Minute)
-			require.Error(t, jobs.Execute(short, id))
+			require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(jobs.Execute(short, id)))
 			cancel()
 			if i%2 == 0 {
 				require.NoError(t, os.RemoveAll(filepath.Join(dir, "index")))
@@ -353,7 +356,7 @@ func TestUpdateOfABegunJobNeedsTheConsentOfItsKind(t *testing.T) {
 		site := newTestSite()
 		client := site.startClient(t)
 		site.broken["a"] = true
-		require.Error(t, client.Run(ctx, newFlashSpec("a"), job.WithID("j")))
+		require.ErrorIs(t, client.Run(ctx, newFlashSpec("a"), job.WithID("j")), lifecycle.Incomplete)
 		definition := site.jobDefinition()
 		definition.Update = nil
 		jobs := job.New(site.store, job.Define(definition))

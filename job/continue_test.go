@@ -30,11 +30,11 @@ func TestEachNewPlanHasItsOwnRun(t *testing.T) {
 		}
 
 		// Of four attempts, the second fails at planning and so has no run.
-		require.Error(t, jobs.Run(ctx, newFlashSpec("w1"), job.WithID("j")))
+		require.ErrorIs(t, jobs.Run(ctx, newFlashSpec("w1"), job.WithID("j")), lifecycle.Incomplete)
 		site.failsPlanning = true
-		require.Error(t, continueJob())
+		require.ErrorIs(t, continueJob(), lifecycle.Incomplete)
 		site.failsPlanning = false
-		require.Error(t, continueJob())
+		require.ErrorIs(t, continueJob(), lifecycle.Incomplete)
 		site.repairHosts()
 		require.NoError(t, continueJob())
 
@@ -82,7 +82,7 @@ func TestFailureIsDescribedWhileFinalStepsRun(t *testing.T) {
 		status, err := jobs.Get(t.Context(), "j", job.WithSteps)
 		close(tidied)
 
-		require.Error(t, <-ended)
+		require.ErrorIs(t, <-ended, lifecycle.Incomplete)
 		require.NoError(t, err)
 		host := status.Hosts[0]
 		require.Equal(t, job.HostRunning, host.State)
@@ -126,7 +126,7 @@ func TestContinueOfAHaltedJobIsRefusedWhileItsOwnerEndsIt(t *testing.T) {
 		require.ErrorIs(t, client.Continue(ctx, id), lifecycle.Conflict)
 
 		server.kill()
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute) // until the killed server has stopped
 		require.NoError(t, client.Continue(ctx, id), "after a crash")
 		require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(client.Execute(ctx, id)))
 		require.NoError(t, client.Continue(ctx, id))

@@ -16,7 +16,10 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-// flashSpec is a job that flashes each host in a one-shot step, and then boots it in 5 minutes.
+// bootTime is how long the step boot takes.
+const bootTime = 5 * time.Minute
+
+// flashSpec is a job that flashes each host in a one-shot step, and then boots it.
 type flashSpec struct {
 	Hosts    []string  `json:"hosts"`
 	Version  string    `json:"version,omitempty"`
@@ -94,7 +97,7 @@ func (s *testSite) newPlan(host string) *lifecycle.Plan {
 				return lifecycle.Precondition.Errorf("no DHCP")
 			}
 			select {
-			case <-time.After(5 * time.Minute):
+			case <-time.After(bootTime):
 				return nil
 			case <-ctx.Done():
 				return ctx.Err()

@@ -51,7 +51,7 @@ func TestIdleTimeCountsFromTheLastActivity(t *testing.T) {
 		jobs := site.newErasingService()
 		for range 3 {
 			require.ErrorIs(t, jobs.Run(t.Context(), spec), lifecycle.Incomplete)
-			time.Sleep(20 * time.Hour)
+			time.Sleep(20 * time.Hour) // each pause is within the idle limit, but their sum is not
 		}
 		site.repairHosts()
 
@@ -67,8 +67,8 @@ func TestResumedJobDoesNotTakeCreditForOldHosts(t *testing.T) {
 		jobs := site.newErasingService()
 		brief, cancel := context.WithTimeout(t.Context(), 7*time.Minute) // n1 and n2 are done by then
 		defer cancel()
-		require.Error(t, jobs.Run(brief, spec))
-		time.Sleep(30 * 24 * time.Hour)
+		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(jobs.Run(brief, spec)))
+		time.Sleep(30 * 24 * time.Hour) // far beyond the idle limit
 
 		require.Equal(t, lifecycle.Incomplete, lifecycle.KindOf(jobs.Run(t.Context(), spec)))
 		site.requireFlashedRuns(t, 3)

@@ -110,7 +110,7 @@ func TestLocatePrefersTheNewestJobEvenWithoutARunOnTheHost(t *testing.T) {
 		require.NoError(t, client.Run(ctx, newFlashSpec("w1"), job.WithID("a")))
 		client.mustSubmit(t, newFlashSpec("w1", "w2"), job.WithID("b"))
 		require.NoError(t, client.Cancel(ctx, "b", "wrong rack"))
-		require.Error(t, client.Execute(ctx, "b"))
+		require.ErrorIs(t, client.Execute(ctx, "b"), lifecycle.Canceled)
 		require.NoError(t, client.Run(ctx, newFlashSpec("w3"), job.WithID("c")))
 
 		for _, host := range []string{"w1", "w2"} {

@@ -134,10 +134,10 @@ func TestSuggestedLimitDoesNotDependOnTheWaitReason(t *testing.T) {
 
 				ended := make(chan error, 1)
 				go func() { ended <- jobs.With(observer).Execute(t.Context(), "j") }()
-				time.Sleep(time.Minute)
+				time.Sleep(time.Minute) // until the job is waiting
 				limits["waiting"] = readLimit()
 
-				require.Error(t, <-ended)
+				require.ErrorIs(t, <-ended, lifecycle.Precondition)
 				limits["halted"] = readLimit()
 				limits["event"] = inEvent
 

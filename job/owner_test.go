@@ -34,13 +34,25 @@ func (s *testSite) stateOfRun(t *testing.T, id string) lifecycle.State {
 }
 
 func TestNoServerExecutesAStoppedJob(t *testing.T) {
-	tests := map[lifecycle.State]func(context.Context, testProcess, string) error{
-		lifecycle.StateDone:     func(ctx context.Context, p testProcess, id string) error { return p.Continue(ctx, id) },
-		lifecycle.StateCanceled: func(ctx context.Context, p testProcess, id string) error { return p.Cancel(ctx, id, "no") },
+	tests := map[string]struct {
+		control     func(context.Context, testProcess, string) error
+		wantState   lifecycle.State
+		wantFlashed int
+	}{
+		"until it is continued": {
+			control:     func(ctx context.Context, p testProcess, id string) error { return p.Continue(ctx, id) },
+			wantState:   lifecycle.StateDone,
+			wantFlashed: 3,
+		},
+		"until it is canceled": {
+			control:     func(ctx context.Context, p testProcess, id string) error { return p.Cancel(ctx, id, "no") },
+			wantState:   lifecycle.StateCanceled,
+			wantFlashed: 2,
+		},
 	}
 
-	for want, control := range tests {
-		t.Run(string(want), func(t *testing.T) {
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				ctx := t.Context()
 				site := newTestSite()
@@ -56,15 +68,14 @@ func TestNoServerExecutesAStoppedJob(t *testing.T) {
 
 				synctest.Wait()
 				records := site.countRecords(t)
-				time.Sleep(time.Hour)
+				time.Sleep(time.Hour) // the server polls many times
 				require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(client.Execute(ctx, id)))
 				require.Equal(t, records, site.countRecords(t), "a poll writes nothing")
 				site.requireFlashedRuns(t, 2)
 
-				require.NoError(t, control(ctx, client, id))
-				require.Equal(t, want, client.waitForJob(t, id).State)
-				wantFlashed := map[lifecycle.State]int{lifecycle.StateDone: 3, lifecycle.StateCanceled: 2}
-				site.requireFlashedRuns(t, wantFlashed[want])
+				require.NoError(t, tt.control(ctx, client, id))
+				require.Equal(t, tt.wantState, client.waitForJob(t, id).State)
+				site.requireFlashedRuns(t, tt.wantFlashed)
 			})
 		})
 	}
@@ -142,8 +153,22 @@ func newWaitDefinition() job.Definition[waitSpec, struct{}] {
 }
 
 func TestStopLeavesARunningHostOpen(t *testing.T) {
-	for _, want := range []lifecycle.State{lifecycle.StateDone, lifecycle.StateCanceled} {
-		t.Run(string(want), func(t *testing.T) {
+	tests := map[string]struct {
+		control func(context.Context, *job.Service) error
+		want    lifecycle.State
+	}{
+		"then continued": {
+			control: func(ctx context.Context, jobs *job.Service) error { return jobs.Continue(ctx, "j") },
+			want:    lifecycle.StateDone,
+		},
+		"then canceled": {
+			control: func(ctx context.Context, jobs *job.Service) error { return jobs.Cancel(ctx, "j", "no") },
+			want:    lifecycle.StateCanceled,
+		},
+	}
+
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				ctx := t.Context()
 				site := newTestSite()
@@ -155,13 +180,9 @@ func TestStopLeavesARunningHostOpen(t *testing.T) {
 				require.Less(t, time.Since(began), 2*time.Minute)
 				require.Equal(t, lifecycle.StateOpen, site.stateOfRun(t, "j-w"))
 
-				if want == lifecycle.StateDone {
-					require.NoError(t, jobs.Continue(ctx, "j"))
-				} else {
-					require.NoError(t, jobs.Cancel(ctx, "j", "no"))
-				}
-				require.Equal(t, want, lifecycle.StateOf(jobs.Execute(ctx, "j")))
-				require.Equal(t, want, site.stateOfRun(t, "j-w"))
+				require.NoError(t, tt.control(ctx, jobs))
+				require.Equal(t, tt.want, lifecycle.StateOf(jobs.Execute(ctx, "j")))
+				require.Equal(t, tt.want, site.stateOfRun(t, "j-w"))
 			})
 		})
 	}

@@ -159,27 +159,34 @@ func TestRetryIsRecognizedWithoutAskingTheCluster(t *testing.T) {
 }
 
 func TestJobThatHasChangedAHostIsNoPrecondition(t *testing.T) {
-	for name, changesFirst := range map[string]bool{"refused at once": false, "refused after a host": true} {
+	tests := map[string]struct {
+		failsAtOnce   bool // otherwise planning fails once the first host is done
+		want, wantNot lifecycle.Kind
+	}{
+		"refused at once":      {failsAtOnce: true, want: lifecycle.Precondition, wantNot: lifecycle.Incomplete},
+		"refused after a host": {want: lifecycle.Incomplete, wantNot: lifecycle.Precondition},
+	}
+
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				site := newTestSite()
-				site.failsPlanning = !changesFirst
+				site.failsPlanning = tt.failsAtOnce
 				jobs := site.newErasingService().With(lifecycle.WithObserver(func(e lifecycle.Event) {
 					if e.Type == lifecycle.EventEnd {
 						site.withLock(func() { site.failsPlanning = true })
 					}
 				}))
 
-				err := jobs.Run(t.Context(), newFlashSpec("n1", "n2", "n3"), job.WithID("r"))
+				runErr := jobs.Run(t.Context(), newFlashSpec("n1", "n2", "n3"), job.WithID("r"))
+				status, err := jobs.Get(t.Context(), "r")
+				require.NoError(t, err)
+				executeErr := jobs.Execute(t.Context(), "r")
 
-				status, _ := jobs.Get(t.Context(), "r")
-				for _, err := range []error{err, status.Err(), jobs.Execute(t.Context(), "r")} {
-					if changesFirst {
-						require.Equal(t, lifecycle.Incomplete, lifecycle.KindOf(err))
-						require.NotErrorIs(t, err, lifecycle.Precondition)
-					} else {
-						require.ErrorIs(t, err, lifecycle.Precondition)
-					}
+				for _, err := range []error{runErr, status.Err(), executeErr} {
+					require.Equal(t, tt.want, lifecycle.KindOf(err))
+					require.ErrorIs(t, err, tt.want)
+					require.NotErrorIs(t, err, tt.wantNot)
 				}
 			})
 		})
@@ -257,7 +264,7 @@ func TestOnlyALaterChangeOfItsHostEndsAFailedRequest(t *testing.T) {
 					require.NoError(t, other.Run(t.Context(), spec))
 				}
 				site.leaveFirstJob(t, jobs, spec, "failed")
-				time.Sleep(time.Minute)
+				time.Sleep(time.Minute) // so that the next job has a later timestamp
 				if !tt.isEarlier {
 					require.NoError(t, other.Run(t.Context(), spec))
 				}
@@ -265,7 +272,7 @@ func TestOnlyALaterChangeOfItsHostEndsAFailedRequest(t *testing.T) {
 				id, err := jobs.Submit(t.Context(), spec)
 
 				require.NoError(t, err)
-				require.Equal(t, tt.isRetried, id == "first")
+				require.Equal(t, tt.isRetried, id == "first", "Submit returned the job %s", id)
 			})
 		})
 	}

@@ -48,7 +48,7 @@ func TestFailedJobIsContinuedRepeatedAndDeleted(t *testing.T) {
 		require.Len(t, mine, 2)
 
 		require.NoError(t, client.Delete(ctx, again, "a mistake"))
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour) // until the server has ended the job
 		_, err = client.Get(ctx, again)
 		require.ErrorIs(t, err, lifecycle.NotFound)
 		require.ErrorIs(t, client.Continue(ctx, again), lifecycle.NotFound)
@@ -145,7 +145,7 @@ func TestRunWaitsForAnotherOwnerAndTakesOver(t *testing.T) {
 				site := newTestSite()
 				server := site.startServer(t)
 				id := server.mustSubmit(t, newFlashSpec("w1", "w2", "w3"))
-				time.Sleep(time.Minute)
+				time.Sleep(time.Minute) // w1 and w2 boot
 				if dies {
 					time.AfterFunc(time.Minute, server.kill)
 				}
@@ -207,7 +207,7 @@ func TestContinue(t *testing.T) {
 		site := newTestSite()
 		server := site.startServer(t)
 		id := server.mustSubmit(t, newFlashSpec("w1", "w2", "w3", "w4"))
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute) // w1 and w2 boot
 		require.NoError(t, server.Hold(ctx, id, "w4", "DIMM"))
 		require.NoError(t, server.Pause(ctx, id, "lunch"))
 		require.NoError(t, server.Cancel(ctx, id, "not now"))
@@ -253,7 +253,7 @@ func TestSkipAfterRetry(t *testing.T) {
 		ctx := t.Context()
 		client := newTestSite("w1").startClient(t)
 		id := client.mustSubmit(t, newFlashSpec("w1"))
-		require.Error(t, client.Execute(ctx, id))
+		require.ErrorIs(t, client.Execute(ctx, id), lifecycle.Incomplete)
 
 		require.NoError(t, client.Continue(ctx, id))
 		require.NoError(t, client.Skip(ctx, id, "w1", "it is broken"))
@@ -299,7 +299,7 @@ func TestInterruptedRetryIsNoRetry(t *testing.T) {
 			return nil
 		})
 		require.NoError(t, server.Continue(ctx, id))
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour) // until the server has been killed
 		site.store.OnAppend(nil)
 
 		require.Equal(t, []job.HostState{job.HostFailed}, hostStates(site.startServer(t).waitForJob(t, id)))
@@ -326,7 +326,7 @@ func TestJobOfUnknownKindEnds(t *testing.T) {
 		go func() { _ = stranger.Serve(ctx) }()
 
 		id := owner.mustSubmit(t, newFlashSpec("w1", "w2", "w3"))
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour) // the stranger polls many times
 		require.Len(t, waits, 1, "a reason is reported once")
 		status, err := stranger.Get(ctx, id, job.WithSteps)
 		require.NoError(t, err)
@@ -340,7 +340,7 @@ func TestJobOfUnknownKindEnds(t *testing.T) {
 		time.Sleep(2 * time.Minute) // w1 and w2 boot
 		other.kill()
 		require.NoError(t, stranger.Cancel(ctx, id, "nobody knows it"))
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour) // the stranger polls many times
 		err = stranger.Execute(ctx, id)
 		require.ErrorIs(t, err, lifecycle.NotFound)
 		require.ErrorContains(t, err, "w1, w2")
@@ -355,10 +355,10 @@ func TestServePrunes(t *testing.T) {
 		go func() { _ = client.Serve(t.Context()) }()
 		id := client.mustSubmit(t, newFlashSpec("w1"))
 
-		time.Sleep(23 * time.Hour)
+		time.Sleep(23 * time.Hour) // within the retention
 		require.NoError(t, client.waitForJob(t, id).Err())
 
-		time.Sleep(3 * time.Hour)
+		time.Sleep(3 * time.Hour) // past the retention
 		_, err := client.Get(t.Context(), id)
 		require.ErrorIs(t, err, lifecycle.NotFound)
 	})
@@ -396,7 +396,7 @@ func TestRetryOfAHostThatItsRunCordoned(t *testing.T) {
 		site.unavailable = func(context.Context) ([]lifecycle.Disruption, error) { return out, nil }
 		client := site.startClient(t)
 		id := client.mustSubmit(t, newFlashSpec("a", "b"))
-		require.Error(t, client.Execute(t.Context(), id))
+		require.ErrorIs(t, client.Execute(t.Context(), id), lifecycle.Incomplete)
 		site.repairHosts()
 		out = []lifecycle.Disruption{{Host: "a", By: rollout.RunID(id, "a"), Reason: "cordoned"}}
 		began := time.Now()
@@ -425,7 +425,7 @@ func TestJobRetriedWhileItIsDeleted(t *testing.T) {
 		j := &hookedJournal{Journal: site.store.Process("other"), afterRecords: retry}
 
 		require.NoError(t, job.New(j).Delete(ctx, id, "a mistake"))
-		time.Sleep(24 * time.Hour)
+		time.Sleep(24 * time.Hour) // long enough to flash w3, if the job continued
 
 		site.requireFlashedRuns(t, 2)
 		_, err := server.Get(ctx, id)

@@ -71,7 +71,7 @@ func TestOwnKindGoesOnWithOtherSteps(t *testing.T) {
 						crash()
 					}
 				}))
-				require.Error(t, first.Run(ctx, newFlashSpec("n1"), job.WithID("j")))
+				require.ErrorIs(t, first.Run(ctx, newFlashSpec("n1"), job.WithID("j")), lifecycle.Canceled)
 
 				second := newVersion(j, tt.steps, record)
 				err := second.Execute(t.Context(), "j")
