@@ -20,22 +20,23 @@ import (
 // A node's upgrade is completed once its reboot was requested. Until then, the node is left alone.
 func TestCancelAndStopAtEachStep(t *testing.T) {
 	tests := []struct {
-		step        string
-		delay       time.Duration // from the start of the step to the request
-		isCommitted bool
+		step         string
+		delay        time.Duration // from the start of the step to the request
+		wantUpgraded int
 	}{
 		{step: "record"},
 		{step: "drain"},
 		{step: "reboot"},
 		{step: "reboot", delay: time.Nanosecond},
-		{step: "boot", isCommitted: true},
-		{step: "verify", isCommitted: true},
-		{step: "resume", isCommitted: true},
-		{step: "cleanup", isCommitted: true},
+		{step: "boot", wantUpgraded: 1},
+		{step: "verify", wantUpgraded: 1},
+		{step: "resume", wantUpgraded: 1},
+		{step: "cleanup", wantUpgraded: 1},
 	}
 	requests := map[lifecycle.State]func(*job.Service, context.Context, string, string) error{
 		lifecycle.StateCanceled: (*job.Service).Cancel, lifecycle.StateOpen: (*job.Service).Stop,
 	}
+
 	for _, tt := range tests {
 		for want, send := range requests {
 			t.Run(fmt.Sprint(tt.step, "+", tt.delay, "/", want), func(t *testing.T) {
@@ -58,13 +59,22 @@ func TestCancelAndStopAtEachStep(t *testing.T) {
 
 					require.Equal(t, want, lifecycle.StateOf(err), err)
 					require.Empty(t, compute.GroupMembers("failed"))
-					for i, node := range compute.Nodes() {
-						isUpgraded := tt.isCommitted && i == 0
-						require.Equal(t, isUpgraded, compute.LastBootedImage(node) == "cos-2.5", node)
-						if state, _ := compute.SlurmState(node); isUpgraded || want == lifecycle.StateCanceled {
-							require.Equal(t, "IDLE", state, node)
-							require.NotContains(t, compute.GroupMembers("upgrading"), node)
+					var upgraded []string
+					for _, node := range compute.Nodes() {
+						if compute.LastBootedImage(node) == "cos-2.5" {
+							upgraded = append(upgraded, node)
 						}
+					}
+					require.ElementsMatch(t, compute.Nodes()[:tt.wantUpgraded], upgraded)
+
+					wantInService := upgraded // a stopped session may keep the other nodes drained
+					if want == lifecycle.StateCanceled {
+						wantInService = compute.Nodes()
+					}
+					for _, node := range wantInService {
+						state, _ := compute.SlurmState(node)
+						require.Equal(t, "IDLE", state, node)
+						require.NotContains(t, compute.GroupMembers("upgrading"), node)
 					}
 				})
 			})

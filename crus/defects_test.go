@@ -101,7 +101,7 @@ func TestKnownDefectsOfOriginalCRUS(t *testing.T) {
 
 			second := make(chan error)
 			go func() {
-				time.Sleep(5 * time.Minute)
+				time.Sleep(5 * time.Minute) // until the session is under way
 				second <- sc.runSession()
 			}()
 			first := make(chan error)
@@ -126,7 +126,7 @@ func TestKnownDefectsOfOriginalCRUS(t *testing.T) {
 			defer server.kill()
 			id, err := server.jobs.Submit(t.Context(), spec)
 			require.NoError(t, err)
-			time.Sleep(time.Minute)
+			time.Sleep(time.Minute) // until the session is under way
 
 			err = server.jobs.Delete(t.Context(), id, "not needed")
 			require.NoError(t, err)
@@ -169,12 +169,12 @@ func TestKnownDefectsOfOriginalCRUS(t *testing.T) {
 			hangs := startServerProcess(t.Context(), sc.cluster, "hangs")
 			id, err := hangs.jobs.Submit(t.Context(), spec)
 			require.NoError(t, err)
-			time.Sleep(5 * time.Minute)
+			time.Sleep(5 * time.Minute) // until the session is under way
 
 			hangs.kill()
 			other := startServerProcess(t.Context(), sc.cluster, "other")
 			defer other.kill()
-			time.Sleep(3 * time.Hour)
+			time.Sleep(3 * time.Hour) // until the session has ended
 
 			got, err := other.jobs.Get(t.Context(), id)
 			require.NoError(t, err)
@@ -183,6 +183,7 @@ func TestKnownDefectsOfOriginalCRUS(t *testing.T) {
 			require.Equal(t, 3, sc.BootSessionCount())
 		},
 	}
+
 	for name, test := range tests {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

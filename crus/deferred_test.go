@@ -15,7 +15,7 @@ import (
 func TestOneUpgradedBeside99DeadIsNoSuccess(t *testing.T) {
 	runWithBMCs(t, size{nodes: 100, step: 1}, func(t *testing.T, sc *scenario) {
 		sc.killNodes(sc.nodes[:99]...)
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour) // until Slurm has noticed
 
 		err := sc.runSession()
 
@@ -29,7 +29,7 @@ func TestPreviewShowsADeadNodeAsDeferred(t *testing.T) {
 	runScenario(t, size{nodes: 3, step: 1}, func(t *testing.T, sc *scenario) {
 		dead := sc.nodes[1]
 		sc.killNodes(dead)
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour) // until Slurm has noticed
 
 		preview, err := job.New(sc.session.Journal, crus.Kind(sc.session)).Preview(t.Context(), sc.session.Spec)
 
@@ -84,7 +84,7 @@ func TestContinueUpgradesANodeThatWasWoken(t *testing.T) {
 		require.Regexp(t, "asleep.*POWERED_DOWN", hostNamed(status, sc.nodes[0]).Message)
 
 		require.NoError(t, sc.session.WLM.Wake(t.Context(), sc.nodes[:1]))
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour) // until the node is up
 		require.NoError(t, jobs.Continue(t.Context(), id))
 		status, err = jobs.Wait(t.Context(), id)
 		require.NoError(t, err)
@@ -98,7 +98,7 @@ func TestFailureBesideDeferredNodesKeepsItsKindAndBudget(t *testing.T) {
 	runScenario(t, size{nodes: 9, step: 2}, func(t *testing.T, sc *scenario) {
 		sc.killNodes(sc.nodes[:3]...)
 		sc.SetBootFault(sc.nodes[4], memcompute.NeverBoots)
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour) // until Slurm has noticed
 
 		err := sc.runSession()
 
@@ -113,7 +113,7 @@ func TestRepairedNodesThatFailUseTheBudget(t *testing.T) {
 	runScenario(t, size{nodes: 9, step: 2}, func(t *testing.T, sc *scenario) {
 		sc.session.ID = "ticket-1"
 		sc.killNodes(sc.nodes[:8]...)
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour) // until Slurm has noticed
 		requireDeferred(t, sc.runSession(), sc.nodes[:8]...)
 
 		sc.repairNodes(sc.nodes[:8]...)
@@ -163,7 +163,7 @@ func TestRepeatedRunDoesNotUndoALaterUpgrade(t *testing.T) {
 	runScenario(t, size{nodes: 2, step: 2}, func(t *testing.T, sc *scenario) {
 		sc.session.ID = "ticket-1"
 		sc.killNodes(sc.nodes[0])
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour) // until Slurm has noticed
 		requireDeferred(t, sc.runSession(), sc.nodes[0])
 		sc.repairNodes(sc.nodes[0])
 

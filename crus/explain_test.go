@@ -3,7 +3,6 @@ package crus_test
 import (
 	"context"
 	"errors"
-	"fmt"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -16,21 +15,28 @@ import (
 )
 
 func TestInvalidRegistrationHasSlurmsReason(t *testing.T) {
-	tests := map[bool]string{
-		true:  `INVALID_REG: Low RealMemory \(reported:500.*slurmd -C`,
-		false: `INVALID_REG; .*slurmctld log.*slurmd -C`,
+	tests := map[string]struct {
+		replacesReason bool
+		want           string
+	}{
+		"Slurm replaces the reason": {
+			replacesReason: true,
+			want:           `INVALID_REG: Low RealMemory \(reported:500.*slurmd -C`,
+		},
+		"Slurm keeps the reason": {want: `INVALID_REG; .*slurmctld log.*slurmd -C`},
 	}
-	for replacesReason, want := range tests {
-		t.Run(fmt.Sprintf("replacesReason=%t", replacesReason), func(t *testing.T) {
+
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
 			runScenario(t, size{nodes: 2, step: 2}, func(t *testing.T, sc *scenario) {
-				sc.ConfigureSlurm(memcompute.SlurmConfig{ReplacesReason: replacesReason})
+				sc.ConfigureSlurm(memcompute.SlurmConfig{ReplacesReason: tt.replacesReason})
 				sc.SetBootFault(sc.nodes[1], memcompute.LowMemory)
 
 				err := sc.runSession()
 
 				requireFailed(t, err, sc.nodes[1])
 				require.ErrorIs(t, err, lifecycle.Incomplete)
-				require.Regexp(t, want, err.Error())
+				require.Regexp(t, tt.want, err.Error())
 				require.Less(t, strings.Count(err.Error(), "RealMemory"), 2)
 				require.Equal(t, sc.nodes[1:], sc.outOfServiceNodes())
 			})
@@ -101,7 +107,7 @@ func TestAdviceForAHungJobEndsTheWait(t *testing.T) {
 		time.Sleep(2 * time.Minute)
 		require.False(t, isAdvised.Load(), "an epilog may take that long")
 
-		time.Sleep(10 * time.Minute)
+		time.Sleep(10 * time.Minute) // longer than an epilog should take
 		require.True(t, isAdvised.Load())
 
 		sc.SetDownInSlurm(sc.nodes[0], "hung_proc")

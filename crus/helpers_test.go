@@ -57,7 +57,7 @@ func requireUpgraded(t *testing.T, compute memcompute.Admin, failed ...string) {
 	require.Equal(t, slices.Sorted(slices.Values(failed)), compute.GroupMembers("failed"))
 	require.Empty(t, compute.GroupMembers("upgrading"))
 	require.Empty(t, compute.KilledJobs())
-	require.LessOrEqual(t, compute.PeakDrainedNodes(), 4)
+	require.LessOrEqual(t, compute.PeakDrainedNodes(), spec.UpgradeStepSize)
 
 	for _, node := range compute.Nodes() {
 		if state, reason := compute.SlurmState(node); !slices.Contains(failed, node) {

@@ -3,7 +3,6 @@ package crus_test
 import (
 	"context"
 	"fmt"
-	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -50,10 +49,10 @@ func TestResumeByHandBeforeTheRebootCounts(t *testing.T) {
 				sc.KeepAllNodesBusy(time.Hour)
 				sc.Drain(sc.nodes[0], "ticket 4711")
 				jobs, id := sc.submitToService()
-				time.Sleep(10 * time.Minute)
+				time.Sleep(10 * time.Minute) // until the session is draining the nodes
 
 				sc.resumeNodes(sc.nodes[0])
-				time.Sleep(10 * time.Minute)
+				time.Sleep(10 * time.Minute) // until the session has noticed
 				if isCanceled {
 					require.NoError(t, jobs.Cancel(t.Context(), id, "not today"))
 				}
@@ -131,7 +130,7 @@ func TestEarlierBootIsNoProof(t *testing.T) {
 		boot.start = func(ctx context.Context, id, template string, nodes []string) error {
 			if calls.Add(1) == 1 {
 				_ = boot.Boot.Start(ctx, "by-hand", template, nodes)
-				time.Sleep(30 * time.Minute)
+				time.Sleep(30 * time.Minute) // until that boot has ended
 				return lifecycle.Unavailable
 			}
 			isRequested.Store(true)
@@ -220,33 +219,48 @@ func TestHangingHealthCheckFailsTheNode(t *testing.T) {
 
 // Whenever an operator acts, no job is killed, and all nodes end in service.
 func TestOperatorRequestsAreSafeAtAnyTime(t *testing.T) {
-	for _, action := range []string{"cancel", "pause"} {
-		for at := time.Duration(0); at < 12*time.Minute; at += level.Sample(185*time.Second, 37*time.Second) {
-			t.Run(fmt.Sprint(action, " at ", at), func(t *testing.T) {
-				runScenario(t, size{nodes: 3, step: 2}, func(t *testing.T, sc *scenario) {
-					sc.KeepAllNodesBusy(2 * time.Minute)
-					jobs, id := sc.submitToService()
-					time.Sleep(at)
+	requireAllInService := func(t *testing.T, sc *scenario) {
+		t.Helper()
+		time.Sleep(time.Minute) // Slurm pings a resumed node first
+		require.Empty(t, sc.outOfServiceNodes())
+		require.Empty(t, sc.KilledJobs())
+		require.Empty(t, sc.GroupMembers("failed"))
+		require.Empty(t, sc.GroupMembers("upgrading"))
+	}
 
-					if action == "cancel" {
-						_ = jobs.Cancel(t.Context(), id, "not today") // the session may have ended
-					} else if jobs.Pause(t.Context(), id, "a deadline") == nil {
-						time.Sleep(20 * time.Minute)
-						require.Empty(t, sc.outOfServiceNodes())
-						_ = jobs.Continue(t.Context(), id)
-					}
+	for at := time.Duration(0); at < 12*time.Minute; at += level.Sample(185*time.Second, 37*time.Second) {
+		t.Run(fmt.Sprint("cancel at ", at), func(t *testing.T) {
+			runScenario(t, size{nodes: 3, step: 2}, func(t *testing.T, sc *scenario) {
+				sc.KeepAllNodesBusy(2 * time.Minute)
+				jobs, id := sc.submitToService()
+				time.Sleep(at)
 
-					status, err := jobs.Wait(t.Context(), id)
-					require.NoError(t, err)
-					time.Sleep(time.Minute)
-					require.Empty(t, slices.Concat(sc.outOfServiceNodes(), sc.KilledJobs(), sc.GroupMembers("failed"),
-						sc.GroupMembers("upgrading")))
-					if action == "pause" {
-						require.NoError(t, status.Err())
-						requireUpgraded(t, sc.Admin)
-					}
-				})
+				_ = jobs.Cancel(t.Context(), id, "not today") // the session may have ended
+
+				_, err := jobs.Wait(t.Context(), id)
+				require.NoError(t, err)
+				requireAllInService(t, sc)
 			})
-		}
+		})
+
+		t.Run(fmt.Sprint("pause at ", at), func(t *testing.T) {
+			runScenario(t, size{nodes: 3, step: 2}, func(t *testing.T, sc *scenario) {
+				sc.KeepAllNodesBusy(2 * time.Minute)
+				jobs, id := sc.submitToService()
+				time.Sleep(at)
+
+				if err := jobs.Pause(t.Context(), id, "a deadline"); err == nil { // the session may have ended
+					time.Sleep(20 * time.Minute) // until the reboots in progress have ended
+					require.Empty(t, sc.outOfServiceNodes())
+					_ = jobs.Continue(t.Context(), id)
+				}
+
+				status, err := jobs.Wait(t.Context(), id)
+				require.NoError(t, err)
+				require.NoError(t, status.Err())
+				requireAllInService(t, sc)
+				requireUpgraded(t, sc.Admin)
+			})
+		})
 	}
 }

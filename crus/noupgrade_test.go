@@ -14,7 +14,7 @@ import (
 func TestSessionWithOnlyDeadNodesIsRefused(t *testing.T) {
 	runScenario(t, size{nodes: 3, step: 2}, func(t *testing.T, sc *scenario) {
 		sc.killNodes(sc.nodes...)
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour) // until Slurm has noticed
 
 		_, err := previewSelection(t.Context(), sc.session)
 		require.ErrorIs(t, err, lifecycle.Precondition)
@@ -31,7 +31,7 @@ func TestSessionWithOnlyDeadAndSleepingNodesIsRefused(t *testing.T) {
 		sc.useScontrolReboot(slurmForReboots)
 		sc.killNodes(sc.nodes[0])
 		sc.Suspend(sc.nodes[1])
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour) // until Slurm has noticed
 
 		err := sc.runSession()
 

@@ -14,9 +14,18 @@ import (
 
 // The node has the image, but neither its reason nor a journal shows that it failed its check.
 func TestComputeNodeThatNeverPassedIsNotUpgraded(t *testing.T) {
+	tests := map[string]struct {
+		isDrainedBefore  bool // by an administrator, whose drain the session keeps
+		isResumedAfter   bool
+		wantOutOfService int
+	}{
+		"resumed": {isResumedAfter: true, wantOutOfService: 0},
+		"drained": {isDrainedBefore: true, wantOutOfService: 1},
+	}
+
 	for _, order := range []crus.Order{crus.OrderAsFree, crus.OrderSteps} {
-		for _, how := range []string{"resumed", "drained"} {
-			t.Run(string(order)+"/"+how, func(t *testing.T) {
+		for name, tt := range tests {
+			t.Run(string(order)+"/"+name, func(t *testing.T) {
 				runScenario(t, size{nodes: 2, step: 2}, func(t *testing.T, sc *scenario) {
 					healthy, sick := sc.nodes[0], sc.nodes[1]
 					faults := map[string]error{sick: errors.New("a GPU is missing")}
@@ -24,17 +33,17 @@ func TestComputeNodeThatNeverPassedIsNotUpgraded(t *testing.T) {
 					sc.session.Image = func(_ context.Context, node string) (string, error) { return sc.LastBootedImage(node), nil }
 					sc.session.Health = func(_ context.Context, node string) error { return faults[node] }
 					run := func() error {
-						time.Sleep(time.Hour)
-						sc.CreateGroup("failed")
+						time.Sleep(time.Hour)    // until Slurm has settled
+						sc.CreateGroup("failed") // a session needs an empty group
 						return crus.Run(t.Context(), sc.session)
 					}
 
-					if how == "drained" {
+					if tt.isDrainedBefore {
 						sc.Drain(sick, "ticket 4711")
 					}
 					requireFailed(t, run(), sick)
 
-					if how == "resumed" {
+					if tt.isResumedAfter {
 						require.NoError(t, sc.session.WLM.Resume(t.Context(), []string{sick}))
 					}
 					requireFailed(t, run(), sick)
@@ -43,7 +52,7 @@ func TestComputeNodeThatNeverPassedIsNotUpgraded(t *testing.T) {
 					clear(faults)
 					require.NoError(t, run())
 					sc.requireBoots(1, healthy)
-					require.Equal(t, how == "drained", len(sc.outOfServiceNodes()) == 1)
+					require.Len(t, sc.outOfServiceNodes(), tt.wantOutOfService)
 				})
 			})
 		}

@@ -19,11 +19,11 @@ func TestRetryDoesNotRenewTheFailureBudget(t *testing.T) {
 		}
 		sc.session.ID = "ticket-1"
 		sc.session.Journal = sc.cluster.Journal()
-		require.Error(t, crus.Run(t.Context(), sc.session))
+		require.ErrorIs(t, crus.Run(t.Context(), sc.session), lifecycle.Incomplete)
 		out := sc.outOfServiceNodes()
 
 		for range 3 {
-			require.Error(t, crus.Run(t.Context(), sc.session))
+			require.ErrorIs(t, crus.Run(t.Context(), sc.session), lifecycle.Incomplete)
 		}
 
 		require.Len(t, sc.outOfServiceNodes(), len(out))

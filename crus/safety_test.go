@@ -69,18 +69,19 @@ func TestChecksComeBeforeTheResume(t *testing.T) {
 	runScenario(t, size{nodes: 4, step: 4}, func(t *testing.T, sc *scenario) {
 		sc.KeepAllNodesBusy(time.Minute)
 		sc.session.MaxFailed = 4
+		outdated, unhealthy, slow := sc.nodes[0], sc.nodes[1], sc.nodes[2]
 		var isReachable atomic.Bool
 		sc.session.Image = func(_ context.Context, node string) (string, error) {
-			if node == sc.nodes[0] {
+			if node == outdated {
 				return "the old image", nil
 			}
-			if node == sc.nodes[2] && sc.BootCount(node) > 0 && !isReachable.Swap(true) {
+			if node == slow && sc.BootCount(node) > 0 && !isReachable.Swap(true) {
 				return "", lifecycle.Unavailable
 			}
 			return sc.LastBootedImage(node), nil
 		}
 		sc.session.Health = func(_ context.Context, node string) error {
-			if state, _ := sc.SlurmState(node); node == sc.nodes[1] || !strings.Contains(state, "DRAIN") {
+			if state, _ := sc.SlurmState(node); node == unhealthy || !strings.Contains(state, "DRAIN") {
 				return errors.New("/scratch is not mounted")
 			}
 			return nil
@@ -88,8 +89,8 @@ func TestChecksComeBeforeTheResume(t *testing.T) {
 
 		err := sc.runSession()
 
-		requireFailed(t, err, sc.nodes[:2]...)
-		require.Equal(t, sc.nodes[:2], sc.outOfServiceNodes())
+		requireFailed(t, err, outdated, unhealthy)
+		require.Equal(t, []string{outdated, unhealthy}, sc.outOfServiceNodes())
 	})
 }
 
@@ -204,10 +205,10 @@ func TestUntouchedNodeThatWasDownLosesTheDrain(t *testing.T) {
 		node := sc.nodes[0]
 		sc.SetDownInSlurm(node, "ticket 4711")
 		jobs, id := sc.submitToService()
-		time.Sleep(10 * time.Minute)
+		time.Sleep(10 * time.Minute) // until the session is draining the nodes
 
 		require.NoError(t, jobs.Cancel(t.Context(), id, "not today"))
-		time.Sleep(10 * time.Minute)
+		time.Sleep(10 * time.Minute) // until the session has ended
 
 		state, reason := sc.SlurmState(node)
 		require.Equal(t, "DOWN", state)
@@ -311,11 +312,11 @@ func TestPauseReturnsDrainingNodesToService(t *testing.T) {
 	runScenario(t, size{nodes: 4, step: 4}, func(t *testing.T, sc *scenario) {
 		sc.KeepAllNodesBusy(time.Hour)
 		jobs, id := sc.submitToService()
-		time.Sleep(10 * time.Minute)
+		time.Sleep(10 * time.Minute) // until the session is draining the nodes
 		require.GreaterOrEqual(t, len(sc.outOfServiceNodes()), 3)
 
 		require.NoError(t, jobs.Pause(t.Context(), id, "a deadline"))
-		time.Sleep(3 * time.Hour)
+		time.Sleep(3 * time.Hour) // long enough for the jobs to end
 		require.Empty(t, sc.outOfServiceNodes())
 		require.Zero(t, sc.BootSessionCount())
 
@@ -337,7 +338,7 @@ func TestContinueAfterAHalt(t *testing.T) {
 		status, err := jobs.Wait(t.Context(), id)
 		require.NoError(t, err)
 		require.Equal(t, lifecycle.StateFailed, status.State)
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute) // Slurm pings a resumed node first
 		require.Equal(t, sc.nodes[:1], sc.outOfServiceNodes())
 
 		sc.SetBootFault(sc.nodes[0], "")

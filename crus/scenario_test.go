@@ -217,7 +217,7 @@ func (s *scenario) repairNodes(nodes ...string) {
 		s.SetBootFault(node, "")
 		require.NoError(s.t, power.TurnOn(s.t.Context(), s.Power(), s.BMC(node)))
 	}
-	time.Sleep(time.Hour)
+	time.Sleep(time.Hour) // until the nodes are up
 	s.resumeNodes(nodes...)
-	time.Sleep(time.Minute)
+	time.Sleep(time.Minute) // Slurm pings a resumed node first
 }

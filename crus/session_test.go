@@ -54,7 +54,7 @@ func TestSlurmKilled(t *testing.T) {
 
 					require.NoError(t, runSession(t, cluster, session))
 
-					time.Sleep(time.Minute)
+					time.Sleep(time.Minute) // until a late restart of slurmctld is over
 					requireUpgraded(t, compute)
 				})
 			})
@@ -146,7 +146,7 @@ func TestInvalidResponses(t *testing.T) {
 
 				require.NoError(t, runSession(t, cluster, newTestSession(cluster)))
 
-				require.True(t, refused["boot"] && refused["cleanup"], op)
+				require.Equal(t, map[string]bool{"boot": true, "cleanup": true}, refused)
 				requireUpgraded(t, compute)
 			})
 		})
@@ -325,14 +325,14 @@ func TestSessions(t *testing.T) {
 		require.ErrorAs(t, err, &held, "defect 14: sessions that share a group exclude each other")
 		require.Equal(t, id, held.Run)
 
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute) // until the first four nodes are rebooting
 		got, err := server.jobs.Get(ctx, id, job.WithSteps)
 		require.NoError(t, err)
 		require.Equal(t, lifecycle.StateOpen, got.State)
 		require.True(t, crus.HasBegunReboot(got.Hosts[3]))
 		require.False(t, crus.HasBegunReboot(got.Hosts[4]))
 
-		time.Sleep(3 * time.Hour)
+		time.Sleep(3 * time.Hour) // until the session has ended
 		got, err = server.jobs.Get(ctx, id)
 		require.NoError(t, err)
 		require.Equal(t, lifecycle.StateDone, got.State)
@@ -353,7 +353,7 @@ func TestDelete(t *testing.T) {
 				if minute%3 == 0 { // the first step never begins to boot
 					time.Sleep(8 * time.Minute)
 					compute.KeepAllNodesBusy(1000 * time.Hour)
-					time.Sleep(8 * time.Minute)
+					time.Sleep(8 * time.Minute) // until the long jobs have replaced the short ones
 				}
 				server := startServerProcess(ctx, cluster, "p")
 				id, err := server.jobs.Submit(ctx, spec)
@@ -363,19 +363,24 @@ func TestDelete(t *testing.T) {
 
 				err = server.jobs.Delete(ctx, id, "not needed")
 				require.NoError(t, err)
-				time.Sleep(time.Hour)
+				time.Sleep(time.Hour) // until the session has ended
 
 				_, err = server.jobs.Get(ctx, id)
 				require.ErrorIs(t, err, lifecycle.NotFound, "defect 12: it does not come back")
 				require.LessOrEqual(t, compute.BootSessionCount(), begun+1)
 				require.Empty(t, compute.GroupMembers("failed"))
 				require.Empty(t, compute.GroupMembers("upgrading"))
-				for i, node := range compute.Nodes() {
+
+				var upgraded []string
+				for _, node := range compute.Nodes() {
 					state, _ := compute.SlurmState(node)
 					require.Contains(t, []string{"IDLE", "ALLOCATED"}, state)
-					require.Equal(t, i < 4*compute.BootSessionCount(), compute.LastBootedImage(node) == "cos-2.5",
-						"after %d minutes: %s", minute, node)
+					if compute.LastBootedImage(node) == "cos-2.5" {
+						upgraded = append(upgraded, node)
+					}
 				}
+				requested := compute.Nodes()[:spec.UpgradeStepSize*compute.BootSessionCount()]
+				require.ElementsMatch(t, requested, upgraded)
 			})
 		})
 	}
@@ -395,79 +400,87 @@ func testKillAtEachPoint(t *testing.T, order crus.Order) {
 	spec.Order = order
 	spec.UpgradeStepSize = 2
 
-	// runAndKillAt kills the process at the given point, or never for 0. It returns the number of
-	// kill points.
-	runAndKillAt := func(kill int64) int64 {
-		var points atomic.Int64
-		synctest.Test(t, func(t *testing.T) {
-			ctx, stop := context.WithCancel(t.Context())
-			defer stop()
-			cluster, compute := newTestCluster(t, 6)
-			dead, asleep := compute.Nodes()[4], compute.Nodes()[5]
-			compute.PowerOff(dead)
-			compute.Suspend(asleep)
-			time.Sleep(time.Hour)
-			compute.KeepAllNodesBusy(3 * time.Minute)
-			drained := compute.Nodes()[0]
-			compute.Drain(drained, "ticket 4711")
-			bad := compute.Nodes()[2]
-			compute.SetBootFault(bad, memcompute.NotConfigured)
-
-			server := startServerProcess(ctx, cluster, "p")
-			id, err := server.jobs.Submit(ctx, spec)
-			require.NoError(t, err)
-
-			point := func() error {
-				if points.Add(1) != kill {
-					return nil
-				}
-				server.kill()
-				startServerProcess(ctx, cluster, "q")
-				return lifecycle.Canceled.Errorf("the process was killed")
-			}
-			cluster.Journal().OnAppend(func(bool, journal.Lease, journal.Record) error { return point() })
-			change := func(call fakes.Call) error {
-				if !call.Writes {
-					return nil
-				}
-				return point()
-			}
-			cluster.OnCall(change, change)
-
-			viewer := job.New(cluster.Journal())
-			var got job.Status
-			for range 12 * 6 {
-				time.Sleep(10 * time.Minute)
-				if got, err = viewer.Get(ctx, id); err == nil && got.State != lifecycle.StateOpen {
-					break
-				}
-			}
-
-			require.NoError(t, err)
-			require.Equal(t, lifecycle.StateDeferred, got.State, got.Message)
-			require.Equal(t, []string{bad, dead}, compute.GroupMembers("failed"))
-			require.Empty(t, compute.GroupMembers("upgrading"))
-			require.Empty(t, compute.KilledJobs())
-			require.Zero(t, compute.BootCount(dead))
-			for _, node := range slices.DeleteFunc(compute.Nodes(), func(node string) bool { return node == dead }) {
-				require.Equal(t, 1, compute.BootCount(node))
-				state, reason := compute.SlurmState(node)
-				require.Equal(t, node == bad || node == drained, strings.Contains(state, "+"), state)
-				require.Equal(t, node == drained, strings.HasPrefix(reason, "ticket 4711"), reason)
-			}
-		})
-		return points.Load()
-	}
-
-	total := runAndKillAt(0)
+	const never = 0
+	total := runSessionKilledAt(t, spec, never)
 	require.Greater(t, total, int64(100))
-	step := level.Size[int64](7, 7, 1)
-	for kill := int64(1); kill <= total; kill += step {
-		t.Run(fmt.Sprintf("point %d", kill), func(t *testing.T) {
-			runAndKillAt(kill)
-		})
+
+	stride := level.Size[int64](7, 7, 1)
+	for kill := int64(1); kill <= total; kill += stride {
+		t.Run(fmt.Sprintf("point %d", kill), func(t *testing.T) { runSessionKilledAt(t, spec, kill) })
 	}
-	t.Logf("%d kill points", total/step)
+	t.Logf("%d kill points", total/stride)
+}
+
+// runSessionKilledAt replaces the server at the given kill point, and checks the session's result.
+// It returns the number of kill points.
+func runSessionKilledAt(t *testing.T, spec crus.Spec, kill int64) int64 {
+	var points atomic.Int64
+	synctest.Test(t, func(t *testing.T) {
+		ctx, stop := context.WithCancel(t.Context())
+		defer stop()
+		cluster, compute := newTestCluster(t, 6)
+		dead, asleep := compute.Nodes()[4], compute.Nodes()[5]
+		compute.PowerOff(dead)
+		compute.Suspend(asleep)
+		time.Sleep(time.Hour) // until Slurm has noticed
+		compute.KeepAllNodesBusy(3 * time.Minute)
+		drained := compute.Nodes()[0]
+		compute.Drain(drained, "ticket 4711")
+		bad := compute.Nodes()[2]
+		compute.SetBootFault(bad, memcompute.NotConfigured)
+
+		server := startServerProcess(ctx, cluster, "p")
+		id, err := server.jobs.Submit(ctx, spec)
+		require.NoError(t, err)
+
+		point := func() error {
+			if points.Add(1) != kill {
+				return nil
+			}
+			server.kill()
+			startServerProcess(ctx, cluster, "q")
+			return lifecycle.Canceled.Errorf("the process was killed")
+		}
+		cluster.Journal().OnAppend(func(bool, journal.Lease, journal.Record) error { return point() })
+		change := func(call fakes.Call) error {
+			if !call.Writes {
+				return nil
+			}
+			return point()
+		}
+		cluster.OnCall(change, change)
+
+		viewer := job.New(cluster.Journal())
+		var got job.Status
+		for range 12 * 6 { // for up to 12 hours
+			time.Sleep(10 * time.Minute)
+			if got, err = viewer.Get(ctx, id); err == nil && got.State != lifecycle.StateOpen {
+				break
+			}
+		}
+
+		require.NoError(t, err)
+		require.Equal(t, lifecycle.StateDeferred, got.State, got.Message)
+		require.Equal(t, []string{bad, dead}, compute.GroupMembers("failed"))
+		require.Empty(t, compute.GroupMembers("upgrading"))
+		require.Empty(t, compute.KilledJobs())
+		require.Zero(t, compute.BootCount(dead))
+
+		var flagged, withTicket []string
+		for _, node := range slices.DeleteFunc(compute.Nodes(), func(node string) bool { return node == dead }) {
+			require.Equal(t, 1, compute.BootCount(node))
+			state, reason := compute.SlurmState(node)
+			if strings.Contains(state, "+") { // such as IDLE+DRAIN
+				flagged = append(flagged, node)
+			}
+			if strings.HasPrefix(reason, "ticket 4711") {
+				withTicket = append(withTicket, node)
+			}
+		}
+		require.Equal(t, []string{drained, bad}, flagged)
+		require.Equal(t, []string{drained}, withTicket)
+	})
+	return points.Load()
 }
 
 func TestWorkloadManagerNeedNotBeSlurm(t *testing.T) {

@@ -30,7 +30,7 @@ func TestNodesThatWereDeadBeforeDoNotStopTheUpgrade(t *testing.T) {
 		for _, node := range dead {
 			sc.SetDownInSlurm(node, "mainboard, ticket 4711")
 		}
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour) // until Slurm has noticed
 		sc.KeepAllNodesBusy(20 * time.Minute)
 
 		status := sc.runJob()
@@ -51,7 +51,7 @@ func TestDeadNodesJoinTheFailedGroupAndUseNoBudget(t *testing.T) {
 	runScenario(t, size{nodes: 6, step: 2}, func(t *testing.T, sc *scenario) {
 		dead := []string{sc.nodes[0], sc.nodes[2]}
 		sc.killNodes(dead...)
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour) // until Slurm has noticed
 
 		status := sc.runJob()
 
@@ -73,7 +73,7 @@ func TestNodesThatDieBeforeTheirTurnAreDeferred(t *testing.T) {
 				sc.KeepAllNodesBusy(time.Hour)
 				dead := []string{sc.nodes[0], sc.nodes[5]}
 				time.AfterFunc(at, func() { sc.killNodes(dead...) })
-				time.Sleep(2 * time.Minute)
+				time.Sleep(2 * time.Minute) // too short for Slurm to notice
 
 				err := sc.runSession()
 
@@ -94,7 +94,7 @@ func TestDrainedNodesThatFailDoNotStopTheHealthyOnes(t *testing.T) {
 		}
 		sc.KeepAllNodesBusy(time.Hour)
 
-		require.Error(t, sc.runSession())
+		require.ErrorIs(t, sc.runSession(), lifecycle.Incomplete)
 
 		sc.requireBoots(1, sc.nodes[4:]...)
 		require.Equal(t, sc.nodes[:4], sc.outOfServiceNodes())
@@ -232,14 +232,14 @@ func TestNoNodeFailsForSleeping(t *testing.T) {
 
 					status := sc.runJob()
 
-					isDeferred := hostNamed(status, sleeper).State == job.HostDeferred
-					if isDeferred {
+					if hostNamed(status, sleeper).State == job.HostDeferred {
 						require.True(t, usesScript, "a BMC can power on a sleeping node")
 						require.Equal(t, lifecycle.Deferred, lifecycle.KindOf(status.Err()))
+						require.Zero(t, sc.BootCount(sleeper))
 					} else {
 						require.NoError(t, status.Err())
+						require.NotZero(t, sc.BootCount(sleeper))
 					}
-					require.Equal(t, isDeferred, sc.BootCount(sleeper) == 0)
 					state, _ := sc.SlurmState(sleeper)
 					require.NotRegexp(t, `DRAIN|FAIL|^DOWN`, state)
 				})
@@ -293,6 +293,7 @@ func TestSettingsOfSlurmAreCheckedBeforehand(t *testing.T) {
 			sc.ConfigureSlurm(memcompute.SlurmConfig{IsUnprivileged: true})
 		}},
 	}
+
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			runWithBMCs(t, size{nodes: 1, step: 1}, func(t *testing.T, sc *scenario) {
@@ -303,7 +304,11 @@ func TestSettingsOfSlurmAreCheckedBeforehand(t *testing.T) {
 				require.Len(t, warnings, tt.warnings)
 
 				require.Equal(t, tt.want, lifecycle.KindOf(sc.runSession()))
-				require.Equal(t, tt.want == "", sc.PeakDrainedNodes() > 0)
+				if tt.want == "" {
+					require.NotZero(t, sc.PeakDrainedNodes())
+				} else {
+					require.Zero(t, sc.PeakDrainedNodes(), "a refused session drains no node")
+				}
 			})
 		})
 	}
@@ -406,7 +411,7 @@ func TestEmptyNodesAreBoundedAsThePreviewSays(t *testing.T) {
 					stop := make(chan struct{})
 					time.AfterFunc(100*time.Minute, func() { close(stop) })
 					require.Error(t, runSession(t, sc.cluster, sc.session, lifecycle.WithStop(stop)))
-					time.Sleep(time.Hour)
+					time.Sleep(time.Hour) // until the job has ended
 				}
 
 				mostEmpty := sc.watchEmptyNodes()
@@ -445,7 +450,7 @@ func TestReturnedNodesAreNotDrainedOutsideTheWindow(t *testing.T) {
 		})
 
 		require.NoError(t, sc.runSession())
-		time.Sleep(12 * time.Hour)
+		time.Sleep(12 * time.Hour) // so that the check at noon runs even if the session ends early
 	})
 }
 

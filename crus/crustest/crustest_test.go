@@ -74,17 +74,26 @@ func (b fixedBoot) Status(_ context.Context, id string, nodes []string) (all []c
 }
 
 func TestBootSuiteComparesTheNodesThatHaveRebooted(t *testing.T) {
-	const requested = 2
-	for name, count := range map[string]int{"nothing": 0, "too few": 1, "as requested": requested, "everything": 4} {
+	tests := map[string]struct {
+		rebooted     int
+		wantRejected bool
+	}{
+		"nothing":      {rebooted: 0, wantRejected: true},
+		"too few":      {rebooted: 1, wantRejected: true},
+		"as requested": {rebooted: 2, wantRejected: false},
+		"everything":   {rebooted: 4, wantRejected: true},
+	}
+
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				cluster, site := newSite(t)
 				require.NoError(t, cluster.Slurm().Drain(t.Context(), site.Nodes, "test"))
-				boot := fixedBoot{cluster.BOS(), site.Nodes[:count], map[string]crus.BootState{}}
+				boot := fixedBoot{cluster.BOS(), site.Nodes[:tt.rebooted], map[string]crus.BootState{}}
 
 				isRejected := rejects(t, func(tb crustest.TB) { crustest.Boot(tb, boot, site) })
 
-				require.Equal(t, count != requested, isRejected)
+				require.Equal(t, tt.wantRejected, isRejected)
 			})
 		})
 	}

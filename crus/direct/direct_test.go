@@ -103,7 +103,7 @@ func TestManagementNodeIsRefused(t *testing.T) {
 		boot := direct.New(newTestConfig(cluster))
 
 		require.NoError(t, boot.Start(t.Context(), "r1", "cos", nodes))
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour) // long enough for a reboot
 
 		got, err := boot.Status(t.Context(), "r1", nodes)
 		require.NoError(t, err)
@@ -115,66 +115,72 @@ func TestManagementNodeIsRefused(t *testing.T) {
 
 // Wherever the process dies, another one takes the session to its end, and each node boots once.
 func TestKilledAnywhere(t *testing.T) {
-	// runAndKillAt kills the process at the given journal write, or never for 0. It returns the
-	// number of kill points.
-	runAndKillAt := func(kill int64) int64 {
-		var points atomic.Int64
-		synctest.Test(t, func(t *testing.T) {
-			cluster, session := newTestCluster(t, 2)
-			session.ID = "0b8a6f2e-5a0d-4f0e-8a51-6a0a3e6f3b11"
-			var commands atomic.Int64
-			cfg := newTestConfig(cluster)
-			cfg.Command = func(context.Context, string, string) error { commands.Add(1); return nil }
-			ctx, cancel := context.WithCancel(t.Context())
-			defer cancel()
-			first := cluster.Journal().Process("first")
-			isInCommand := false
-			cluster.Journal().OnAppend(func(before bool, _ journal.Lease, r journal.Record) error {
-				if points.Add(1) == kill {
-					first.Kill()
-					cancel()
-				}
-				return nil
-			})
-
-			cfg.Journal = first
-			session.Boot = direct.New(cfg)
-			_ = crus.Run(ctx, withJournal(session, first))
-
-			open, err := cluster.Journal().Find(t.Context(), journal.Query{Open: true})
-			require.NoError(t, err)
-			for _, head := range open {
-				run, err := journal.ReadStatus(t.Context(), cluster.Journal(), head.Run)
-				require.NoError(t, err)
-				isInCommand = isInCommand || slices.ContainsFunc(run.Steps, func(session journal.StepStatus) bool {
-					return session.ID == "command" && session.Begun
-				})
-			}
-
-			cfg.Journal = cluster.Journal().Process("second")
-			session.Boot = direct.New(cfg)
-			err = crus.Run(t.Context(), withJournal(session, cfg.Journal))
-
-			require.LessOrEqual(t, commands.Load(), int64(2))
-			if isInCommand { // it is unknown whether the image was selected
-				require.ErrorAs(t, err, new(*crus.NodesError))
-				return
-			}
-			require.NoError(t, err)
-			for _, node := range cluster.Compute().Nodes() {
-				require.Equal(t, 1, cluster.Compute().BootCount(node))
-			}
-		})
-		return points.Load()
-	}
-
-	total := runAndKillAt(0)
+	const never = 0
+	total := runSessionKilledAt(t, never)
 	require.Greater(t, total, int64(40))
+
 	for kill := int64(1); kill <= total; kill++ {
-		t.Run(fmt.Sprintf("point %d", kill), func(t *testing.T) {
-			runAndKillAt(kill)
-		})
+		t.Run(fmt.Sprintf("point %d", kill), func(t *testing.T) { runSessionKilledAt(t, kill) })
 	}
+}
+
+// runSessionKilledAt kills a session at the given kill point, resumes it, and checks its result. It
+// returns the number of kill points.
+func runSessionKilledAt(t *testing.T, kill int64) int64 {
+	var points atomic.Int64
+	synctest.Test(t, func(t *testing.T) {
+		cluster, session := newTestCluster(t, 2)
+		session.ID = "0b8a6f2e-5a0d-4f0e-8a51-6a0a3e6f3b11"
+		var commands atomic.Int64
+		cfg := newTestConfig(cluster)
+		cfg.Command = func(context.Context, string, string) error { commands.Add(1); return nil }
+
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		first := cluster.Journal().Process("first")
+		cluster.Journal().OnAppend(func(bool, journal.Lease, journal.Record) error {
+			if points.Add(1) == kill {
+				first.Kill()
+				cancel()
+			}
+			return nil
+		})
+
+		cfg.Journal = first
+		session.Boot = direct.New(cfg)
+		_ = crus.Run(ctx, withJournal(session, first))
+		isInCommand := hasUnfinishedCommand(t, cluster.Journal())
+
+		cfg.Journal = cluster.Journal().Process("second")
+		session.Boot = direct.New(cfg)
+		err := crus.Run(t.Context(), withJournal(session, cfg.Journal))
+
+		require.LessOrEqual(t, commands.Load(), int64(2))
+		if isInCommand { // it is unknown whether the image was selected
+			require.ErrorAs(t, err, new(*crus.NodesError))
+			return
+		}
+		require.NoError(t, err)
+		for _, node := range cluster.Compute().Nodes() {
+			require.Equal(t, 1, cluster.Compute().BootCount(node))
+		}
+	})
+	return points.Load()
+}
+
+// hasUnfinishedCommand reports whether an open run is in the middle of the site's command.
+func hasUnfinishedCommand(t *testing.T, j journal.Journal) bool {
+	t.Helper()
+	open, err := j.Find(t.Context(), journal.Query{Open: true})
+	require.NoError(t, err)
+
+	var steps []journal.StepStatus
+	for _, summary := range open {
+		run, err := journal.ReadStatus(t.Context(), j, summary.Run)
+		require.NoError(t, err)
+		steps = append(steps, run.Steps...)
+	}
+	return slices.ContainsFunc(steps, func(step journal.StepStatus) bool { return step.ID == "command" && step.Begun })
 }
 
 // The process dies after it began a reboot, and someone returns the nodes to service. The
@@ -201,12 +207,12 @@ func TestReturnedToServiceMeanwhile(t *testing.T) {
 					}
 					return nil
 				})
-				require.Error(t, crus.Run(ctx, withJournal(session, first)))
+				require.ErrorIs(t, crus.Run(ctx, withJournal(session, first)), lifecycle.Canceled)
 				cluster.Journal().OnAppend(nil)
 
-				time.Sleep(20 * time.Minute)
+				time.Sleep(20 * time.Minute) // until any reboot has ended
 				require.NoError(t, cluster.Slurm().Resume(t.Context(), compute.Nodes()))
-				time.Sleep(time.Minute)
+				time.Sleep(time.Minute) // Slurm pings a resumed node first
 				for _, node := range compute.Nodes() {
 					compute.RunJobs(node, jobs)
 				}
@@ -321,10 +327,14 @@ func TestReplacedReasonDoesNotDrainTheWholeMachine(t *testing.T) {
 
 		require.ErrorAs(t, crus.Run(t.Context(), withJournal(session, cluster.Journal())), new(*crus.NodesError))
 
-		for i, node := range cluster.Compute().Nodes() {
-			state, _ := cluster.Compute().SlurmState(node)
-			require.Equal(t, i >= session.UpgradeStepSize, state == "IDLE", node)
+		nodes := cluster.Compute().Nodes()
+		var idle []string
+		for _, node := range nodes {
+			if state, _ := cluster.Compute().SlurmState(node); state == "IDLE" {
+				idle = append(idle, node)
+			}
 		}
+		require.Equal(t, nodes[session.UpgradeStepSize:], idle, "only the first step was drained")
 	})
 }
 
@@ -351,7 +361,7 @@ func overridesOfReboot(t *testing.T, change func(*direct.Config)) (set []power.B
 		require.NoError(t, cluster.Slurm().Drain(t.Context(), nodes, "test"))
 
 		require.NoError(t, direct.New(cfg).Start(t.Context(), "r1", "cos", nodes))
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour) // long enough for a reboot
 
 		require.Equal(t, 1, cluster.Compute().BootCount(nodes[0]))
 		set = bmcs.set
@@ -494,6 +504,7 @@ func TestFetchHistoryOutageDoesNotConfirmABoot(t *testing.T) {
 
 				history.isDown = !isDownAtStart
 				require.False(t, isDone())
+
 				history.isDown = false
 				history.lastFetch = time.Now().Unix()
 				require.True(t, isDone())

@@ -178,7 +178,7 @@ func TestStartDoesNotRepeatAScriptThatHasRebootedTheNode(t *testing.T) {
 		require.NoError(t, u.Slurm().Drain(t.Context(), nodes, "test"))
 		time.Sleep(time.Minute) // until slurmctld has saved the drain
 		require.ErrorIs(t, boot.Start(t.Context(), "r1", "cos", nodes), lifecycle.Unavailable)
-		time.Sleep(30 * time.Minute)
+		time.Sleep(30 * time.Minute) // until the node has rebooted
 
 		_ = boot.Start(t.Context(), "r1", "cos", nodes)
 
@@ -213,7 +213,7 @@ func TestJobThatStartsAfterTheOutageIsNotKilled(t *testing.T) {
 		u := newScriptedUpgrade(t, 1)
 		u.firstRun = func(ctx context.Context, node string, _ lifecycle.Command) error {
 			u.Compute().KillAndRestartSlurmctld(time.Second)
-			time.Sleep(time.Minute)
+			time.Sleep(time.Minute) // until slurmctld is back
 			if err := u.Slurm().Resume(ctx, []string{node}); err != nil {
 				t.Error(err)
 			}

@@ -72,7 +72,7 @@ func TestRestartFailsNoNodeThatOnlyWaitedForItsCommand(t *testing.T) {
 		defer crash()
 		u := newQueuedUpgrade(t, 5*time.Second)
 		u.onFirstCall = func() { time.AfterFunc(time.Second, crash) }
-		require.Error(t, u.run(first))
+		require.ErrorIs(t, u.run(first), lifecycle.Canceled)
 		begun := int(u.calls.Load())
 
 		err := u.run(t.Context())
@@ -159,7 +159,7 @@ func (u *queuedUpgrade) startJobsOnWaitingNodes(t *testing.T, length time.Durati
 	}
 
 	u.onFirstCall = func() {
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute) // until all command slots are taken
 		for _, node := range u.Compute().Nodes() {
 			if _, hasBegun := called.Load(node); !hasBegun {
 				assert.NoError(t, u.Slurm().Resume(t.Context(), []string{node}))
@@ -236,7 +236,7 @@ func TestCancelAndStopSpareNodesThatWaitForAnotherSession(t *testing.T) {
 
 				first := make(chan error)
 				go func() { first <- run("first", nodes[:direct.MaxCommands]) }()
-				time.Sleep(time.Minute)
+				time.Sleep(time.Minute) // until all command slots are taken
 				time.AfterFunc(5*time.Minute, func() {
 					assert.NoError(t, send(job.New(u.Journal()), t.Context(), "second", "test"))
 				})

@@ -111,7 +111,8 @@ func TestIdleNodeWithAJob(t *testing.T) {
 	nodes, err := slurm.New(slurm.Config{Runner: runner}).NodeStates(t.Context(), []string{"n1", "n3"})
 
 	require.NoError(t, err)
-	require.True(t, nodes[0].Busy && !nodes[0].Idle, "%+v", nodes[0])
+	require.True(t, nodes[0].Busy)
+	require.False(t, nodes[0].Idle)
 	require.True(t, nodes[1].Idle)
 }
 
