@@ -1,8 +1,6 @@
 package rig
 
 import (
-	"slices"
-	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -48,10 +46,11 @@ func RequireNoCall(t *testing.T, cluster *fakes.Cluster, name string) {
 // set to boot from the network.
 func RequireNotErased(t *testing.T, cluster *fakes.Cluster, node string) {
 	t.Helper()
-	require.False(t, slices.ContainsFunc(cluster.Calls(), func(c fakes.Call) bool {
-		isDestructive := c.Name == "ncn.wipe-start" || c.Op == fakes.PowerSet || c.Op == fakes.EtcdChange
-		return c.Host == node && isDestructive
-	}))
+	for _, call := range cluster.Calls() {
+		if call.Name == "ncn.wipe-start" || call.Op == fakes.PowerSet || call.Op == fakes.EtcdChange {
+			require.NotEqual(t, node, call.Host, "destructive call: %v", call)
+		}
+	}
 
 	boot, err := cluster.Power().BootOverride(t.Context(), BMCOfNode(cluster, node))
 	require.NoError(t, err)
@@ -65,6 +64,12 @@ func RequireFailedCheck(t *testing.T, err error, name string) *ncn.CheckError {
 	var failed *ncn.CheckError
 	require.ErrorAs(t, err, &failed)
 	require.Equal(t, name, failed.Check, "%v", err)
-	require.Equal(t, failed.Waivable, strings.Contains(err.Error(), "("+name+" can be waived)"), "%v", err)
+
+	offer := "(" + name + " can be waived)"
+	if failed.Waivable {
+		require.ErrorContains(t, err, offer)
+	} else {
+		require.NotContains(t, err.Error(), offer)
+	}
 	return failed
 }

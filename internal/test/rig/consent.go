@@ -46,18 +46,22 @@ func DataDiskLossID(m *fakes.Machine) string { return "disk:wwn-" + m.BlockDevic
 // "unreachable", "backup", "disks", or IDs of losses.
 func RequireConsentError(t testing.TB, err error, decisions ...string) *ncn.ConsentError {
 	t.Helper()
-	var e *ncn.ConsentError
-	require.ErrorAs(t, err, &e)
+	var refusal *ncn.ConsentError
+	require.ErrorAs(t, err, &refusal)
 
-	asks := map[string]bool{"unreachable": e.Unreachable != nil, "backup": e.Backup != nil, "disks": e.Disks != nil}
-	for _, loss := range e.Losses {
-		asks[loss.ID] = loss.Accepted == ""
+	isNeeded := map[string]bool{
+		"unreachable": refusal.Unreachable != nil,
+		"backup":      refusal.Backup != nil,
+		"disks":       refusal.Disks != nil,
+	}
+	for _, loss := range refusal.Losses {
+		isNeeded[loss.ID] = loss.Accepted == ""
 	}
 
 	for _, decision := range decisions {
-		require.True(t, asks[decision], "no question about %s in: %v", decision, err)
+		require.True(t, isNeeded[decision], "no question about %s in: %v", decision, err)
 	}
-	return e
+	return refusal
 }
 
 // WithReasons returns the advised spec with its REASON placeholders filled in.

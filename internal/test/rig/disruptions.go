@@ -24,7 +24,8 @@ func PairOfEachRole() map[string]string {
 // SiteWithOtherJournal returns the site as seen by another program that has its own journal.
 func (f *Fixture) SiteWithOtherJournal() *ncn.Site {
 	site := *f.Site
-	site.Journal, site.Observer = f.NewJournal(), nil
+	site.Journal = f.NewJournal()
+	site.Observer = nil
 	return &site
 }
 
@@ -96,14 +97,15 @@ func (f *Fixture) DeleteLockTable() {
 
 // MostDown returns the largest number of the nodes that were down at once during work.
 func (f *Fixture) MostDown(nodes []string, work func()) int {
-	return -MeasureMinimum(f.Cluster, func() (balance int) {
+	countUp := func() (up int) {
 		for _, node := range nodes {
-			if !f.Machine(node).IsUp() {
-				balance--
+			if f.Machine(node).IsUp() {
+				up++
 			}
 		}
-		return balance
-	}, work)
+		return up
+	}
+	return len(nodes) - MeasureMinimum(f.Cluster, countUp, work)
 }
 
 // CorruptLockTable replaces the maintenance locks with invalid JSON.

@@ -102,13 +102,7 @@ type WithoutUUID struct{ power.Controller }
 
 func (WithoutUUID) SystemUUID(context.Context, power.BMC) (string, error) { return "", nil }
 
-type brokenBMC struct{ power.Controller }
-
-func (brokenBMC) BootOverride(context.Context, power.BMC) (power.Boot, error) {
-	return power.Boot{}, lifecycle.Denied.Errorf("injected")
-}
-
-// JumpingRunner reaches all nodes through one machine.
+// JumpingRunner reports a machine as its SSH jump host.
 type JumpingRunner struct {
 	lifecycle.Runner
 	Through *fakes.Machine
@@ -127,7 +121,8 @@ func (j JournalInEtcd) Members(context.Context) ([]journal.Member, error) {
 	return []journal.Member{j.Member}, j.Err
 }
 
-// SwappedBMCs is a power controller for a site where two BMCs have each other's address.
+// SwappedBMCs is a power controller for a node that has the BMC address of another machine: every
+// call goes to Other. It reports no system UUID, which would reveal the mistake during planning.
 type SwappedBMCs struct {
 	power.Controller
 	Other power.BMC

@@ -35,7 +35,7 @@ func RebuildCanceledAfter(t *testing.T, cluster *fakes.Cluster, host string, rol
 	}))
 	require.Error(t, err)
 
-	time.Sleep(time.Hour)
+	time.Sleep(time.Hour) // until any boot has finished
 	return err
 }
 
@@ -90,8 +90,8 @@ func StartOutageAfterWipe(cluster *fakes.Cluster, service string, d time.Duratio
 	}, nil)
 }
 
-// FailTestDuringDisruption breaks a test once, when the node's run begins to wait for the boot. The
-// function replaces the cluster's hooks.
+// FailTestDuringDisruption breaks a Goss test when the node's run begins to wait for the boot. It
+// replaces the cluster's hooks.
 func FailTestDuringDisruption(cluster *fakes.Cluster, node, title string) {
 	fail := sync.OnceFunc(func() { cluster.FailGossTest(node, title) })
 	cluster.OnCall(func(c fakes.Call) error {
@@ -102,9 +102,20 @@ func FailTestDuringDisruption(cluster *fakes.Cluster, node, title string) {
 	}, nil)
 }
 
-func failStep(cluster *fakes.Cluster, step string, err error) (repair func()) {
+// FailStep makes every call of a step fail with err, until repair is called. It replaces the
+// cluster's hooks.
+func FailStep(cluster *fakes.Cluster, step string, err error) (repair func()) {
+	return failCalls(cluster, err, func(c fakes.Call) bool { return c.By.Step == step })
+}
+
+// FailCommand is like [FailStep] for the named command, such as "ncn.restore".
+func FailCommand(cluster *fakes.Cluster, name string, err error) (repair func()) {
+	return failCalls(cluster, err, func(c fakes.Call) bool { return c.Name == name })
+}
+
+func failCalls(cluster *fakes.Cluster, err error, matches func(fakes.Call) bool) (repair func()) {
 	cluster.OnCall(func(c fakes.Call) error {
-		if c.By.Step == step {
+		if matches(c) {
 			return err
 		}
 		return nil

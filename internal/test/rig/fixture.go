@@ -69,7 +69,10 @@ func (f *Fixture) RoleOf(name string) lifecycle.Role {
 // f.Spec has none, it selects the next one.
 func (f *Fixture) NewSpec(op ncn.Op, hosts ...string) ncn.Spec {
 	spec := f.Spec
-	spec.Op, spec.Hosts, spec.Role = op, hosts, ncn.AnyRole
+	spec.Op = op
+	spec.Hosts = hosts
+	spec.Role = ncn.AnyRole
+
 	needsImage := op == ncn.OpUpgrade || op == ncn.OpSetBootParameters
 	if spec.Image != nil || !needsImage {
 		return spec
@@ -128,13 +131,13 @@ func (f *Fixture) RebuildOperations(node string) []ncn.Op {
 func (f *Fixture) PrepareFor(op ncn.Op, nodes ...string) {
 	f.T.Helper()
 	switch first := nodes[0]; {
-	case f.RoleOf(first) == ncn.Standalone:
+	case f.RoleOf(first) == ncn.Standalone: // needs no preparation
 	case op == ncn.OpRollback:
 		if !f.HasCSM { // the original OS does not record its image
 			require.NoError(f.T, f.Run(ncn.OpRebuild, nodes...))
 		}
 		require.NoError(f.T, f.Run(ncn.OpUpgrade, nodes...))
-	case f.RoleOf(first) == ncn.Storage:
+	case f.RoleOf(first) == ncn.Storage: // has no pods to drain
 	case op == ncn.OpWipe && f.HasCSM:
 		f.RunAll(first, ncn.OpPrepareEtcd, ncn.OpDrain)
 	case op == ncn.OpPowerOff, op == ncn.OpPowerCycle, op == ncn.OpUncordon:

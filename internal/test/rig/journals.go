@@ -45,7 +45,8 @@ func (s *journalSet) newestFirst() []journal.Journal {
 func (s *journalSet) Find(ctx context.Context, q journal.Query) (runs []journal.RunSummary, err error) {
 	for _, j := range s.newestFirst() {
 		found, findErr := j.Find(ctx, q)
-		runs, err = append(runs, found...), errors.Join(err, findErr)
+		runs = append(runs, found...)
+		err = errors.Join(err, findErr)
 	}
 	slices.SortStableFunc(runs, func(a, b journal.RunSummary) int { return b.Began.Compare(a.Began) })
 	return runs, err
