@@ -247,7 +247,7 @@ func TestFailedBackupStopsNeitherOtherNodesNorTheNextBackup(t *testing.T) {
 				newest, err := f.Site.FindBackup(t.Context(), "worker3")
 				require.NoError(t, err)
 				require.Contains(t, newest, night)
-				time.Sleep(24 * time.Hour)
+				time.Sleep(24 * time.Hour) // until the next night
 			}
 		})
 	}
@@ -262,7 +262,7 @@ func TestOpenBackupHoldsOnlyTheNodeThatItIsSaving(t *testing.T) {
 				crash()
 			}
 		}
-		require.Error(t, f.Jobs().Run(ctx, backupOfWorkers(), job.WithID("nightly")))
+		require.ErrorIs(t, f.Jobs().Run(ctx, backupOfWorkers(), job.WithID("nightly")), lifecycle.Canceled)
 
 		locked := new(lifecycle.LockedError)
 		require.ErrorAs(t, f.Reboot("worker1"), &locked)

@@ -22,7 +22,7 @@ func backUpAndChangeTable(t *testing.T, n *rig.KubeadmNode) {
 	rig.SetBackupPaths(n.Site, "/opt/volumes")
 	rig.WriteTable(t, n.Machine, volumeDir, "rows")
 	require.NoError(t, ncn.Backup(t.Context(), n.Host()))
-	time.Sleep(time.Minute)
+	time.Sleep(time.Minute) // so that the change is newer than the backup
 	rig.WriteTable(t, n.Machine, volumeDir, "newer rows")
 }
 
@@ -75,7 +75,7 @@ func TestRestoreUnderADaemonSetNeedsConsent(t *testing.T) {
 		n.Cluster.Kubernetes().AddWorkload(memkube.Workload{
 			Kind: "DaemonSet", Namespace: "shop", Name: "db", HostPaths: []string{volumeDir},
 		})
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute) // until the pod is running
 		require.NoError(t, ncn.Drain(t.Context(), n.Host()))
 
 		requireRestoreRefused(n, lifecycle.Precondition)
@@ -132,7 +132,7 @@ func TestContinuedRebuildLeavesAVolumeInServiceAlone(t *testing.T) {
 				rig.SetBackupPaths(n.Site, volumeDir)
 				rig.WriteTable(t, n.Machine, volumeDir, "rows")
 				jobs, id := n.FailJobAt("restore", rig.RebuildSpec(n.Name))
-				time.Sleep(time.Hour)
+				time.Sleep(time.Hour) // until the new system has joined the cluster
 
 				// An administrator uncordons the unrestored node, and a pod mounts the volume.
 				n.Kubernetes().ChangeNode(n.Name, func(node *kube.Node) { node.Unschedulable = false })
@@ -140,7 +140,7 @@ func TestContinuedRebuildLeavesAVolumeInServiceAlone(t *testing.T) {
 					Kind: "StatefulSet", Namespace: "shop", Name: "db", Replicas: 1, On: []string{n.Name},
 					HostPaths: []string{volumeDir},
 				})
-				time.Sleep(time.Minute)
+				time.Sleep(time.Minute) // until the pod is running
 
 				require.ErrorContains(t, n.ContinueJob(jobs, id), "shop/db")
 				require.Empty(t, rig.ReadTable(n.Machine, volumeDir))

@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/internal/test/rig"
@@ -26,7 +27,7 @@ func TestRetainKeepsTheFilesOfAnErasedNode(t *testing.T) {
 		site := cluster.Site()
 		site.Retention = &backup.RetentionPolicy{KeepLast: 1}
 		backUpAndCount := func() int {
-			time.Sleep(time.Minute)
+			time.Sleep(time.Minute) // so that each backup has its own timestamp
 			require.NoError(t, ncn.Backup(t.Context(), site.Host("ncn-w001")))
 			all, err := backup.List(t.Context(), site.Backups, "ncn-w001")
 			require.NoError(t, err)
@@ -52,7 +53,7 @@ func TestRetainWithAnotherJournalKeepsTheFilesOfAnErasedNode(t *testing.T) {
 		other.Retention = &backup.RetentionPolicy{KeepLast: 1}
 
 		for range 2 {
-			time.Sleep(time.Minute)
+			time.Sleep(time.Minute) // so that each backup has its own timestamp
 			require.NoError(t, ncn.Backup(t.Context(), other.Host("ncn-w001")))
 		}
 
@@ -110,7 +111,7 @@ func TestRebuildDoesNotReadEveryRetainedArchive(t *testing.T) {
 		store := countArchiveReads(n.Site)
 		backUpEveryNightForAMonth(n)
 		before := listPrefixes(n)
-		time.Sleep(24 * time.Hour)
+		time.Sleep(24 * time.Hour) // until the next night
 		store.archiveReads.Store(0)
 
 		require.NoError(t, n.Rebuild())
@@ -125,7 +126,7 @@ func TestRetentionDoesNotReadArchivesThatItKeepsAnyway(t *testing.T) {
 		n.Site.Retention = recommendedRetention()
 		store := countArchiveReads(n.Site)
 		backUpEveryNightForAMonth(n)
-		time.Sleep(24 * time.Hour)
+		time.Sleep(24 * time.Hour) // until the next night
 		store.archiveReads.Store(0)
 
 		require.NoError(t, ncn.Backup(t.Context(), n.Host()))
@@ -158,7 +159,7 @@ func TestOnlyANewInstallationReleasesTheLastBackupBeforeThePreviousOne(t *testin
 		nightly := listPrefixes(n)[0]
 
 		n.CancelAfter("permit")
-		require.Error(t, n.Rebuild())
+		require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(n.Rebuild()))
 		require.NoError(t, ncn.Unlock(t.Context(), n.Host()))
 		require.NoError(t, ncn.Backup(t.Context(), n.Host()))
 

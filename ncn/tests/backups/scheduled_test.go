@@ -250,7 +250,7 @@ func TestScheduledBackupRecordsTheVolumesOfRunningPods(t *testing.T) {
 		k.AddWorkload(memkube.Workload{
 			Kind: "DaemonSet", Namespace: "shop", Name: "agent", HostPaths: []string{agentDir, "/", "/opt/unsaved"},
 		})
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute) // until the pods are running
 
 		_, inUse := takeBackup(n)
 		n.Site.Kube = hiddenPods{n.Site.Kube}

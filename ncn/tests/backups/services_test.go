@@ -128,7 +128,8 @@ func TestKeptDiskIsNotMountedOverAnUndeclaredService(t *testing.T) {
 		redis := n.Machine.AddService(redisUnit, "/srv/data/redis")
 		require.NoError(t, redis.SetData(orders))
 
-		require.Error(t, n.RunRebuildJob(), "the new image has started the service on an empty directory")
+		err := n.RunRebuildJob()
+		require.ErrorIs(t, err, lifecycle.Incomplete, "the new image has started the service on an empty directory")
 		require.False(t, n.IsMounted("/srv/data"))
 
 		n.Site.BackupServices = map[string]string{redisUnit: "/srv/data/redis"}
@@ -188,7 +189,7 @@ func TestUndeclaredServiceBlocksTheRebuild(t *testing.T) {
 			redis.Stop()
 			n.AfterStep("drain", func(lifecycle.Event) { require.NoError(t, redis.Start()) })
 
-			require.Error(t, n.Rebuild())
+			require.ErrorIs(t, n.Rebuild(), lifecycle.Incomplete)
 
 			n.RequireInService(rig.NeverReinstalled)
 		})
@@ -305,7 +306,10 @@ func TestInvalidServiceEntryIsRejected(t *testing.T) {
 }
 
 func TestAbandonedRebuildStartsTheServiceAgain(t *testing.T) {
-	for _, step := range []string{"stop-for-backup", "backup", "permit", "power-off"} {
+	// Only a node that was restarted needs checks before it is uncordoned.
+	staysCordoned := map[string]bool{"stop-for-backup": false, "backup": false, "permit": false, "power-off": true}
+
+	for step, wantCordoned := range staysCordoned {
 		t.Run("canceled after "+step, func(t *testing.T) {
 			rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 				redis := addDeclaredRedis(t, n.Site, n.Machine, redisDir)
@@ -314,7 +318,7 @@ func TestAbandonedRebuildStartsTheServiceAgain(t *testing.T) {
 				require.ErrorIs(t, n.Rebuild(), lifecycle.Canceled)
 
 				require.Equal(t, rig.NeverReinstalled, n.Machine.Generation())
-				require.Equal(t, step == "power-off", rig.IsCordoned(n.Cluster, n.Node), "only a restart needs checks")
+				require.Equal(t, wantCordoned, rig.IsCordoned(n.Cluster, n.Node))
 				requireServes(t, redis, orders)
 			})
 		})
@@ -325,7 +329,7 @@ func TestAbandonedRebuildStartsTheServiceAgain(t *testing.T) {
 			redis := addDeclaredRedis(t, n.Site, n.Machine, redisDir)
 			n.FailStep("backup")
 
-			require.Error(t, n.RunOp(ncn.Rebuild))
+			require.ErrorIs(t, n.RunOp(ncn.Rebuild), lifecycle.Denied)
 
 			requireServes(t, redis, orders)
 		})
@@ -362,9 +366,9 @@ func TestServiceDoesNotStayStoppedForALongOutageOfTheAPIServer(t *testing.T) {
 			})
 		})
 
-		require.Error(t, n.Rebuild())
+		require.Equal(t, lifecycle.StateNeedsAttention, lifecycle.StateOf(n.Rebuild()))
 
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour) // until the timer above has fired
 		require.True(t, ranAfterAnHour.Load())
 		require.Equal(t, rig.NeverReinstalled, n.Machine.Generation())
 	})
@@ -376,7 +380,8 @@ func TestNodeStaysOutOfServiceIfItsServiceDoesNotStartAgain(t *testing.T) {
 		// Redis cannot start with a damaged dump.
 		n.AfterStep("backup", func(lifecycle.Event) { n.WriteFile(redisDir+"/dump.rdb", "garbage") })
 
-		require.Error(t, n.Rebuild(), "the file has changed since the backup")
+		err := n.Rebuild()
+		require.Equal(t, lifecycle.StateNeedsAttention, lifecycle.StateOf(err), "the file has changed since the backup")
 		require.True(t, rig.IsCordoned(n.Cluster, n.Node))
 		rig.RequireFailedCheck(t, ncn.Unlock(t.Context(), n.Host()), "host-services")
 
@@ -395,7 +400,7 @@ func TestServiceThatIsStartedAfterItsBackupKeepsTheNodeIntact(t *testing.T) {
 			require.NoError(t, redis.SetData("1001 orders"))
 		})
 
-		require.Error(t, n.Rebuild())
+		require.ErrorIs(t, n.Rebuild(), lifecycle.Incomplete)
 
 		n.RequireInService(rig.NeverReinstalled)
 		requireServes(t, redis, "1001 orders")
@@ -405,17 +410,12 @@ func TestServiceThatIsStartedAfterItsBackupKeepsTheNodeIntact(t *testing.T) {
 func TestServiceStaysStoppedAfterAFailedRestore(t *testing.T) {
 	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		redis := addDeclaredRedis(t, n.Site, n.Machine, redisDir)
-		n.Cluster.OnCall(func(c fakes.Call) error {
-			if c.Name == "ncn.restore" {
-				return lifecycle.Denied
-			}
-			return nil
-		}, nil)
+		repair := rig.FailCommand(n.Cluster, "ncn.restore", lifecycle.Denied)
 
-		require.Error(t, n.RunRebuildJob())
+		require.ErrorIs(t, n.RunRebuildJob(), lifecycle.Denied)
 		requireStopped(t, redis)
 
-		n.Cluster.OnCall(nil, nil)
+		repair()
 		require.NoError(t, n.ContinueJob())
 		requireServes(t, redis, orders)
 	})
@@ -528,7 +528,7 @@ func TestDirectoryThatMayHaveNewDataNeedsConsentToBeErased(t *testing.T) {
 		rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 			redis := addDeclaredRedis(t, n.Site, n.Machine, redisDir)
 			n.Site.NewID = func() string { return "job" }
-			require.Error(t, ncn.Rebuild(n.KillAfter("boot"), n.Host(), ncn.Worker))
+			require.ErrorIs(t, ncn.Rebuild(n.KillAfter("boot"), n.Host(), ncn.Worker), lifecycle.Canceled)
 			require.NoError(t, redis.SetData("a late order"))
 
 			n.Site.Journal = n.Cluster.Journal().Process("second")
@@ -561,8 +561,8 @@ func TestBackupIsOfferedBeforeTheFilesOfTheNewSystem(t *testing.T) {
 		rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 			redis := addDeclaredRedis(t, n.Site, n.Machine, redisDir)
 			n.FailJobAt("disarm", n.Spec())
-			time.Sleep(time.Hour)
-			redis.Stop() // It saves its empty database.
+			time.Sleep(time.Hour) // the new system runs without its files
+			redis.Stop()          // It saves its empty database.
 			saved, err := n.Site.FindBackup(t.Context(), n.Node)
 			require.NoError(t, err)
 
@@ -578,7 +578,7 @@ func TestBackupIsOfferedBeforeTheFilesOfTheNewSystem(t *testing.T) {
 		rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 			redis := addDeclaredRedis(t, n.Site, n.Machine, redisDir)
 			n.FailJobAt("disarm", n.Spec())
-			time.Sleep(time.Hour)
+			time.Sleep(time.Hour) // the new system runs without its files
 			redis.Stop()
 			require.NoError(t, ncn.Backup(t.Context(), n.Host())) // It has the empty database.
 
@@ -624,14 +624,9 @@ func TestSeparateRestoreOnANodeInService(t *testing.T) {
 		rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 			redis := addDeclaredRedis(t, n.Site, n.Machine, redisDir)
 			backUpWhileStopped(t, n, redis)
-			n.Cluster.OnCall(func(c fakes.Call) error {
-				if c.Name == "ncn.restore" {
-					return lifecycle.Denied
-				}
-				return nil
-			}, nil)
-			require.Error(t, n.RunAsJob(ncn.Spec{Op: ncn.OpRestore, Hosts: []string{n.Node}}))
-			n.Cluster.OnCall(nil, nil)
+			repair := rig.FailCommand(n.Cluster, "ncn.restore", lifecycle.Denied)
+			require.ErrorIs(t, n.RunAsJob(ncn.Spec{Op: ncn.OpRestore, Hosts: []string{n.Node}}), lifecycle.Denied)
+			repair()
 
 			require.NoError(t, n.ContinueJob())
 

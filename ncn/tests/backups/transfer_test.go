@@ -170,7 +170,7 @@ func TestVolumeThatWasBackedUpCanBeRestored(t *testing.T) {
 			store := wrapStore(n.Site, n.Node)
 			encryptBackups(n)
 			n.CancelAfter("boot")
-			require.Error(t, n.Rebuild())
+			require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(n.Rebuild()))
 
 			store.pause = pause
 			require.NoError(t, n.PreviewDetails(n.Spec()).Err)
@@ -320,7 +320,7 @@ func TestRestoreOpensTheDownloadOnlyWhenItIsRead(t *testing.T) {
 
 		ctx := t.Context()
 		_, err = backup.Restore(ctx, store, prefix, func(_ context.Context, r io.Reader, _ backup.Manifest) error {
-			time.Sleep(time.Minute)
+			time.Sleep(time.Minute) // a slow reader
 			require.Equal(t, 1, store.transfers, "only the verification")
 			_, err := io.Copy(io.Discard, r)
 			return err
@@ -336,7 +336,7 @@ func TestPlanningReadsAnEncryptedArchiveOnce(t *testing.T) {
 		store := wrapStore(n.Site, n.Node)
 		encryptBackups(n)
 		n.CancelAfter("boot")
-		require.Error(t, n.Rebuild())
+		require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(n.Rebuild()))
 
 		store.transfers = 0
 		n.PlanSteps()
