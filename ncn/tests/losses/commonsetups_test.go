@@ -165,7 +165,7 @@ func (a addOn) install(n *rig.KubeadmNode) {
 		}
 		n.Cluster.Kubernetes().AddWorkload(workload)
 	}
-	time.Sleep(time.Minute)
+	time.Sleep(time.Minute) // until the pods are running
 }
 
 // addVolumeOfSource adds a bound PersistentVolume without node affinity.

@@ -25,7 +25,7 @@ func addWriter(n *rig.KubeadmNode, kind, dir string) {
 		HostPaths: []string{dir},
 	})
 	rig.WriteTable(n, n.Machine, dir, "rows")
-	time.Sleep(time.Minute)
+	time.Sleep(time.Minute) // until the pod is running
 }
 
 func TestHostPathOfAPodIsKeptOrAskedFor(t *testing.T) {
@@ -142,7 +142,7 @@ func TestDrainEvictsNothingUntilHostPathsAreRecorded(t *testing.T) {
 		require.ErrorIs(t, n.RunOp(ncn.Drain), lifecycle.Denied)
 
 		n.OnCall(nil, nil)
-		time.Sleep(10 * time.Minute)
+		time.Sleep(10 * time.Minute) // long enough for an evicted pod to disappear
 		rig.RequireConsentError(t, n.RunOp(ncn.Rebuild), "volume:"+hostDir)
 	})
 }

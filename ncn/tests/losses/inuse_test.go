@@ -139,7 +139,7 @@ func TestWriterOfADeadNodeNeedsConsentOnlyIfItStartsBeforeTheRestore(t *testing.
 			rig.SetBackupPaths(f.Site, hostDir)
 			f.RunAll(node, ncn.OpBackup)
 			rig.TurnOff(t, f.Cluster, node)
-			time.Sleep(time.Hour)
+			time.Sleep(time.Hour) // until the cluster has noticed
 			spec := ncn.Spec{
 				Op:      ncn.OpRebuild,
 				Role:    ncn.Worker,

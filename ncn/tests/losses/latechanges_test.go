@@ -36,7 +36,7 @@ func TestMissingBackupIsNoProofThatTheNodeHasItsFiles(t *testing.T) {
 
 			rig.RequireConsentError(t, n.ContinueJob(), "backup")
 			rig.RequireConsentError(t, ncn.Restore(t.Context(), n.Host()), "backup")
-			require.Error(t, ncn.Unlock(t.Context(), n.Host()))
+			require.ErrorIs(t, ncn.Unlock(t.Context(), n.Host()), lifecycle.Precondition)
 
 			require.NoError(t, n.UpdateJob(n.Spec().WithConsent(rig.ConsentToBackup(n.Node, ncn.NoFiles))))
 			require.Equal(t, rig.ReinstalledOnce, n.Machine.Generation())
@@ -102,15 +102,15 @@ func TestResumedShutdownLosesNoFile(t *testing.T) {
 			}
 			return ctx.Err()
 		}, nil)
-		require.Error(t, rig.NewJobService(n.Site).Run(ctx, n.Spec(), job.WithID("job")))
+		require.ErrorIs(t, rig.NewJobService(n.Site).Run(ctx, n.Spec(), job.WithID("job")), lifecycle.Canceled)
 		n.Cluster.OnCall(nil, nil)
 
-		time.Sleep(5 * time.Minute)
+		time.Sleep(5 * time.Minute) // the node keeps running while the job has no owner
 		n.WriteCustomFile("newer")
 		n.LosePower()
 
-		n.Site.Journal = n.Cluster.Journal()
-		require.Error(t, n.ContinueJob())
+		n.RestartController()
+		require.ErrorIs(t, n.ContinueJob(), lifecycle.Incomplete)
 		require.Equal(t, rig.NeverReinstalled, n.Machine.Generation())
 
 		require.NoError(t, n.ContinueJob())
@@ -122,7 +122,7 @@ func TestFileWrittenAfterTheBackupIsKeptOrGivenUp(t *testing.T) {
 	rig.RunOnKubeadmNodes(t, func(t *testing.T, n *rig.KubeadmNode) {
 		// The job stops before erasing the change. Continuing it takes a new backup.
 		n.AfterStep("backup", func(lifecycle.Event) { n.WriteCustomFile("newer") })
-		require.Error(t, n.RunRebuildJob())
+		require.ErrorIs(t, n.RunRebuildJob(), lifecycle.Incomplete)
 		require.NoError(t, n.ContinueJob())
 		require.Equal(t, "newer", readOwnFile(n))
 
@@ -139,7 +139,7 @@ func TestACLIsNotErasedUnasked(t *testing.T) {
 		n.AfterStep("drain", func(lifecycle.Event) { acl.File = rig.CustomFile })
 
 		require.ErrorContains(t, n.RunRebuildJob(), "(loss ID: attributes:/root/.ssh)")
-		require.Error(t, n.ContinueJob())
+		require.ErrorIs(t, n.ContinueJob(), lifecycle.Incomplete)
 		require.Equal(t, rig.NeverReinstalled, n.Machine.Generation())
 
 		require.NoError(t, n.UpdateJob(n.Spec().WithConsent(rig.ConsentToLosses(n.Node, "attributes:/root/.ssh"))))
@@ -164,7 +164,7 @@ func TestMountMadeAfterPlanningComesBack(t *testing.T) {
 		mount("")
 		n.AfterStep("wait-capacity", func(lifecycle.Event) { mount("/srv/data") })
 
-		require.Error(t, n.RunRebuildJob())
+		require.ErrorIs(t, n.RunRebuildJob(), lifecycle.Incomplete)
 		require.Equal(t, rig.NeverReinstalled, n.Machine.Generation())
 
 		require.NoError(t, n.ContinueJob())

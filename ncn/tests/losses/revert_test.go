@@ -26,7 +26,7 @@ func TestPreviewNamesTheVolumeThatGoesBackToItsBackup(t *testing.T) {
 		rig.AddVolumeWithTable(t, n.Machine, "kept", "/srv/data/kept")
 		rig.SetBackupPaths(n.Site, rig.ProvisionerDir, "/srv/data/kept")
 		spec := n.PrepareDeadNode()
-		time.Sleep(3 * 24 * time.Hour)
+		time.Sleep(3 * 24 * time.Hour) // the backup is now three days old
 
 		losses := n.PreviewDetails(spec).Losses
 		require.Len(t, losses, 1)
@@ -160,7 +160,7 @@ func TestNodeThatWasUncordonedByHandRevertsItsVolume(t *testing.T) {
 				addBackedUpVolume(n)
 				n.FailJobAt("uncordon", rig.RebuildSpec(n.Name))
 				n.Kubernetes().ChangeNode(n.Name, func(node *kube.Node) { node.Unschedulable = false })
-				time.Sleep(24 * time.Hour)
+				time.Sleep(24 * time.Hour) // the node is in service for a day
 				n.LosePower()
 
 				takeOut(n)
@@ -180,7 +180,7 @@ func TestNodeThatWasCordonedByHandTwiceRevertsItsVolume(t *testing.T) {
 		n.Kubernetes().Cordon(n.Name, "admin")
 		n.FailJobAt("restore", rig.RebuildSpec(n.Name))
 		n.Kubernetes().ChangeNode(n.Name, func(node *kube.Node) { node.Unschedulable = false })
-		time.Sleep(24 * time.Hour)
+		time.Sleep(24 * time.Hour) // the node is in service for a day
 		n.LosePower()
 		n.Kubernetes().Cordon(n.Name, "admin")
 

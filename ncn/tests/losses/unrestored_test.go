@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/blockdev"
 	"github.com/ncnkit/lifecycle/internal/test/rig"
@@ -34,8 +35,8 @@ func TestVolumeOfAnotherNodeDoesNotBlockAFailedInstallation(t *testing.T) {
 		rig.WriteTable(t, n.Cluster.Machine("worker1"), rig.ClaimDir, "rows")
 		addVolumeWithoutAffinity(n, rig.ClaimDir)
 		n.Machine.BreakInstaller(fakes.InstallerFails)
-		require.Error(t, n.RunRebuildJob())
-		time.Sleep(10 * time.Minute)
+		require.ErrorIs(t, n.RunRebuildJob(), lifecycle.Incomplete)
+		time.Sleep(10 * time.Minute) // until the cluster has noticed
 
 		rig.RequireConsentError(t, n.ContinueJob(), "unreachable")
 		require.NoError(t, n.FollowAdvice())

@@ -214,23 +214,24 @@ func TestDeadNodeIsJudgedByItsLastScanAndTheCurrentSettings(t *testing.T) {
 }
 
 func TestDeadNodeAsksOnlyUntilItsFilesAreErased(t *testing.T) {
-	for step, isErased := range map[string]bool{"power-on": false, "restore": true} {
-		t.Run("failed at "+step, func(t *testing.T) {
-			rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
-				rig.WriteTable(t, n.Machine, databaseDir, "rows")
-				n.FailJobAt(step, n.Spec().WithConsent(rig.ConsentToLosses(n.Node, databaseLoss)))
-				n.LosePower()
-
-				err := n.RebuildDeadNode(ncn.EraseDisks(rig.WWNOf(n.System)))
-
-				if isErased {
-					require.NoError(t, err)
-				} else {
-					requireRefusedFor(n, err, databaseLoss)
-				}
-			})
-		})
+	rebuildAfterFailureAt := func(n *rig.KubeadmNode, step string) error {
+		rig.WriteTable(n, n.Machine, databaseDir, "rows")
+		n.FailJobAt(step, n.Spec().WithConsent(rig.ConsentToLosses(n.Node, databaseLoss)))
+		n.LosePower()
+		return n.RebuildDeadNode(ncn.EraseDisks(rig.WWNOf(n.System)))
 	}
+
+	t.Run("the first job failed before erasing", func(t *testing.T) {
+		rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(_ *testing.T, n *rig.KubeadmNode) {
+			requireRefusedFor(n, rebuildAfterFailureAt(n, "power-on"), databaseLoss)
+		})
+	})
+
+	t.Run("the first job failed after erasing", func(t *testing.T) {
+		rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+			require.NoError(t, rebuildAfterFailureAt(n, "restore"))
+		})
+	})
 }
 
 func TestDeadNodeMayHaveRefilledAnErasedLocation(t *testing.T) {
@@ -248,7 +249,7 @@ func TestDeadNodeMayHaveRefilledAnErasedLocation(t *testing.T) {
 func TestPartiallyRebuiltNodeIsScannedBeforeASecondErase(t *testing.T) {
 	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		n.FailJobAt("restore", n.Spec())
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour) // so that the file is newer than the installation
 		rig.WriteTable(t, n.Machine, databaseDir, "copied by hand")
 
 		err := n.Rebuild(ncn.Image("debian", "13"))
