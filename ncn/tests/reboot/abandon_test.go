@@ -94,7 +94,8 @@ func TestAbandonedDrainOfAnyRequestAwaitsItsPods(t *testing.T) {
 				cluster.addQueue()
 				cluster.addSingleDatabase("worker1")
 
-				require.Error(t, cluster.jobs.Run(t.Context(), ncn.Spec{Op: op, Hosts: []string{"worker1"}}))
+				err := cluster.jobs.Run(t.Context(), ncn.Spec{Op: op, Hosts: []string{"worker1"}})
+				require.ErrorIs(t, err, lifecycle.Timeout)
 				require.Equal(t, 1, cluster.countEvictions("queue/queue-0"))
 				require.Equal(t, 3, cluster.countServing("queue"))
 				require.False(t, cluster.isCordoned("worker1"))
@@ -174,7 +175,8 @@ func TestOperatorsPodMustEndBeforeTheNextDrain(t *testing.T) {
 		})
 		cluster.k8s.SetPodStopTime(pod.Ref(), 2*time.Hour)
 
-		require.Error(t, cluster.jobs.Run(t.Context(), ncn.Spec{Op: ncn.OpReboot, Hosts: threeWorkers}))
+		err := cluster.jobs.Run(t.Context(), ncn.Spec{Op: ncn.OpReboot, Hosts: threeWorkers})
+		require.ErrorIs(t, err, lifecycle.Timeout)
 		require.Empty(t, cluster.listRebooted())
 	})
 }

@@ -227,7 +227,7 @@ func TestLastWorkerStaysBesideADeadWorkerThatCiliumHasTainted(t *testing.T) {
 				timer := cluster.newTimer("worker1")
 				cluster.k8s.RemoveBudget("default", "web")
 				cluster.Machine("worker2").PowerOff()
-				time.Sleep(time.Hour)
+				time.Sleep(time.Hour) // until the Node is NotReady
 				cluster.k8s.ChangeNode("worker2", func(n *kube.Node) { n.Taints = append(n.Taints, taints...) })
 
 				require.ErrorIs(t, cluster.runNight(timer), lifecycle.Deferred)

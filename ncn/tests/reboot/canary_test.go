@@ -163,7 +163,7 @@ func TestBadUpdateStopsAtItsCanary(t *testing.T) {
 				if tt.before != nil {
 					tt.before(cluster)
 				}
-				time.Sleep(time.Hour)
+				time.Sleep(time.Hour) // until the cluster has settled
 				listUpdated := cluster.installUpdate(func(node string) {
 					if tt.effect != nil {
 						tt.effect(cluster, node)
@@ -177,7 +177,7 @@ func TestBadUpdateStopsAtItsCanary(t *testing.T) {
 					require.Equal(t, sevenNodes, listUpdated())
 					return
 				}
-				require.Error(t, err)
+				require.ErrorIs(t, err, lifecycle.Incomplete)
 				require.Equal(t, []string{"master1"}, listUpdated(), err)
 			})
 		})
@@ -199,7 +199,7 @@ func TestCanaryThatRestartsDuringItsSoakStopsTheUpdate(t *testing.T) {
 				firstNight := cluster.runNight(timer)
 				secondNight := cluster.runNight(timer)
 
-				require.Error(t, firstNight)
+				require.ErrorAs(t, firstNight, new(*ncn.TimerBlockedError))
 				require.ErrorAs(t, secondNight, new(*ncn.TimerBlockedError))
 				require.Equal(t, []string{"master1"}, listUpdated())
 			})
@@ -214,7 +214,7 @@ func TestUpdateContinuesAfterTheRestartedCanaryIsUnlocked(t *testing.T) {
 		timer := cluster.newTimer(sevenNodes...)
 		timer.Spec.Policy = canaryPolicy()
 		cluster.after(20*time.Minute, cluster.Machine("master1").Reboot)
-		require.Error(t, cluster.runNight(timer))
+		require.ErrorAs(t, cluster.runNight(timer), new(*ncn.TimerBlockedError))
 
 		require.NoError(t, ncn.Unlock(t.Context(), cluster.site.Host("master1")))
 
@@ -235,9 +235,9 @@ func TestJobThatHaltsAfterASoakAdvisesTheUnlock(t *testing.T) {
 				cluster := newPlainCluster(t, kubeadmWithWorkers(3))
 				cluster.addAgent()
 				cluster.after(20*time.Minute, func() { fault(cluster) })
-				require.Error(t, cluster.jobs.Run(t.Context(), canaryReboot()))
+				require.ErrorIs(t, cluster.jobs.Run(t.Context(), canaryReboot()), lifecycle.Incomplete)
 				id := cluster.lastJob().ID
-				require.Error(t, cluster.continueJob(id), "waiting does not clear the failure")
+				require.ErrorIs(t, cluster.continueJob(id), lifecycle.Incomplete, "waiting does not clear the failure")
 				require.Equal(t, []string{"worker1"}, cluster.listRebooted())
 
 				halted, err := cluster.jobs.Get(t.Context(), id, job.WithSteps)
@@ -261,7 +261,7 @@ func TestUnlockLetsAWaitingJobGoOn(t *testing.T) {
 		go func() {
 			done <- cluster.jobs.Run(t.Context(), canaryReboot())
 		}()
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour) // until the soak has ended
 		require.Equal(t, []string{"worker1"}, cluster.listRebooted())
 
 		require.NoError(t, ncn.Unlock(t.Context(), cluster.site.Host("worker1")))
@@ -337,7 +337,7 @@ func TestSoakSurvivesARestartOfTheController(t *testing.T) {
 				cluster.addAgent()
 				id := cluster.runFor(15*time.Minute, canaryReboot())
 				fault(cluster)
-				time.Sleep(time.Hour)
+				time.Sleep(time.Hour) // the soak ends while no controller is running
 
 				err := rig.NewJobService(cluster.site).Execute(t.Context(), id)
 
@@ -419,7 +419,7 @@ func TestTimerComparesOnlyCanariesOnALaterCall(t *testing.T) {
 				_, err := shortNight.Run(t.Context())
 				require.ErrorIs(t, err, lifecycle.Deferred)
 				cluster.Machine("worker1").Reboot()
-				time.Sleep(24 * time.Hour)
+				time.Sleep(24 * time.Hour) // until the next night
 
 				_, err = timer.Run(t.Context())
 
@@ -442,7 +442,7 @@ func TestPodThatCrashesEveryFewHoursDoesNotBlockTheTimer(t *testing.T) {
 		shortNight.Spec.Policy.NotAfter = time.Now().Add(20 * time.Minute)
 		_, err := shortNight.Run(t.Context())
 		require.ErrorIs(t, err, lifecycle.Deferred)
-		time.Sleep(22 * time.Hour)
+		time.Sleep(22 * time.Hour) // until the next night
 
 		_, err = timer.Run(t.Context())
 
@@ -476,7 +476,7 @@ func TestRecentRebootIsNotMistakenForAnOldCrashLoop(t *testing.T) {
 		cluster.addAgent()
 		for range 3 {
 			cluster.Machine("worker1").Reboot()
-			time.Sleep(15 * time.Minute)
+			time.Sleep(15 * time.Minute) // until the node is up
 		}
 		cluster.installUpdate(func(node string) { cluster.setCrashLoop("network", node, 5*time.Minute) })
 
@@ -492,7 +492,7 @@ func TestRetriedCanaryIsComparedWithItsStateBeforeTheFirstAttempt(t *testing.T) 
 		cluster := newPlainCluster(t, kubeadmWithWorkers(3))
 		cluster.addAgent()
 		cluster.afterStep("reboot", func(node string) { cluster.setCrashLoop("network", node, 5*time.Second) })
-		require.Error(t, cluster.jobs.Run(t.Context(), canaryReboot()))
+		rig.RequireFailedCheck(t, cluster.jobs.Run(t.Context(), canaryReboot()), "daemonsets")
 		cluster.setCrashLoop("network", "worker1", 5*time.Minute)
 
 		err := cluster.continueJob(cluster.lastJob().ID)
@@ -510,7 +510,7 @@ func TestCrashLoopOfAFailedSoakIsNotOldToTheNextJob(t *testing.T) {
 		spec := canaryReboot()
 
 		for range 3 {
-			require.Error(t, cluster.jobs.Run(t.Context(), spec))
+			require.ErrorIs(t, cluster.jobs.Run(t.Context(), spec), lifecycle.Incomplete)
 		}
 		require.Equal(t, []string{"worker1", "worker1", "worker1"}, cluster.listRebooted())
 

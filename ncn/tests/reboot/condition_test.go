@@ -135,11 +135,12 @@ func TestRebootFailsIfItsConditionStillHolds(t *testing.T) {
 			return nil
 		})
 
-		require.Error(t, cluster.jobs.Run(t.Context(), ncn.Spec{Op: ncn.OpReboot, Hosts: workersUpTo(2), If: "kernel"}))
+		err := cluster.jobs.Run(t.Context(), ncn.Spec{Op: ncn.OpReboot, Hosts: workersUpTo(2), If: "kernel"})
+		rig.RequireFailedCheck(t, err, "condition")
 		require.False(t, cluster.isCordoned("ncn-w001"))
 
 		id := cluster.lastJob().ID
-		require.Error(t, cluster.continueJob(id))
+		rig.RequireFailedCheck(t, cluster.continueJob(id), "condition")
 
 		isRepaired.Store(true)
 		require.NoError(t, cluster.continueJob(id))

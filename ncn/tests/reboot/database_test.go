@@ -60,7 +60,7 @@ func TestTimerGoesOnBesideAnUnscheduledDatabaseMember(t *testing.T) {
 						}
 					}
 					cluster.site.Kube = unscheduledPods{cluster.Kube(), lost}
-					time.Sleep(time.Hour)
+					time.Sleep(time.Hour) // until the cluster has settled
 
 					_, err := ncn.Timer{Site: cluster.site, Spec: ncn.Spec{
 						Op: ncn.OpReboot, Hosts: workersUpTo(6),
@@ -95,7 +95,7 @@ func maintainTwoEtcdNodes(t *testing.T, drained time.Duration) (err error) {
 			Kind: "StatefulSet", Namespace: "user", Name: "store", Replicas: 3, AntiAffinity: true,
 			Labels: map[string]string{"app": "etcd"},
 		})
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour) // until the cluster has settled
 
 		slowAction := func(name string, phase ncn.Phase, node string, d time.Duration) ncn.Action {
 			return ncn.Action{

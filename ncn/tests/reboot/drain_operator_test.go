@@ -2,7 +2,6 @@ package reboot_test
 
 import (
 	"context"
-	"slices"
 	"testing"
 	"time"
 
@@ -14,6 +13,21 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
 )
+
+// addUserDatabase adds the StatefulSet user/db, whose only pod has the label app=db.
+func addUserDatabase(k memkube.Admin, node string) {
+	k.AddWorkload(memkube.Workload{Kind: "StatefulSet", Namespace: "user", Name: "db", Replicas: 1, On: []string{node}})
+}
+
+// addBlockingBudget adds a pod to the node, and a PodDisruptionBudget that forbids evicting it.
+func addBlockingBudget(k memkube.Admin, node string) {
+	addUserDatabase(k, node)
+	k.AddBudget(kube.PodDisruptionBudget{
+		Meta:           kube.Meta{Namespace: "user", Name: "db-never"},
+		Selector:       &kube.Selector{MatchLabels: map[string]string{"app": "db"}},
+		MaxUnavailable: "0",
+	})
+}
 
 // An operator lifts a budget that allows nothing only when it sees the cordon, so no operation may
 // wait for the budget before it cordons.
@@ -38,15 +52,17 @@ func TestOperatorLiftsBudget(t *testing.T) {
 		for name, operation := range operations {
 			rig.Subtest(t, operator+"/"+name, rig.CSM(fakes.CSM12), func(t *testing.T, f *rig.Fixture) {
 				addBlockingBudget(f.Kubernetes(), "ncn-w001")
-				time.Sleep(time.Minute)
+				time.Sleep(time.Minute) // until the pod is running
 
 				done := make(chan error, 1)
 				go func() { done <- operation(t.Context(), f.Site.Host("ncn-w001")) }()
-				for len(done) == 0 && !rig.KubeNode(t, f.Kubernetes(), "ncn-w001").Unschedulable {
-					time.Sleep(5 * time.Second)
+				isCordoned := func() bool { return f.IsCordoned("ncn-w001") }
+				require.Eventually(t, isCordoned, time.Hour, 5*time.Second, "the node is never cordoned")
+				select {
+				case err := <-done:
+					t.Fatalf("the drain did not wait for the budget: %v", err)
+				case <-time.After(time.Minute):
 				}
-				time.Sleep(time.Minute)
-				require.Empty(t, done, "the drain waits for the budget")
 
 				lift(f.Kubernetes())
 				require.NoError(t, <-done)
@@ -59,7 +75,7 @@ func TestOperatorLiftsBudget(t *testing.T) {
 func TestLastingBudgetIsNamed(t *testing.T) {
 	rig.Run(t, rig.CSM(fakes.CSM12), func(t *testing.T, f *rig.Fixture) {
 		addBlockingBudget(f.Kubernetes(), "ncn-w001")
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute) // until the pod is running
 
 		err := ncn.Drain(t.Context(), f.Site.Host("ncn-w001"))
 
@@ -69,28 +85,37 @@ func TestLastingBudgetIsNamed(t *testing.T) {
 }
 
 func TestJobGoesOnBesideABlockedDrain(t *testing.T) {
-	for name, mustFinish := range map[string][]string{"a budget": nil, "a pod must finish": {"app=db"}} {
-		rig.Subtest(t, name, rig.CSM(fakes.CSM12), func(t *testing.T, f *rig.Fixture) {
-			addBlockingBudget(f.Kubernetes(), "ncn-w001")
-			if mustFinish != nil {
-				f.Kubernetes().RemoveBudget("user", "db-never")
+	tests := map[string]struct {
+		addPod     func(k memkube.Admin, node string)
+		mustFinish []string
+	}{
+		"a budget":          {addPod: addBlockingBudget},
+		"a pod must finish": {addPod: addUserDatabase, mustFinish: []string{"app=db"}},
+	}
+	podUIDsOn := func(f *rig.Fixture, node string) (uids []string) {
+		for _, pod := range f.Kubernetes().Pods() {
+			if pod.Node == node {
+				uids = append(uids, pod.UID)
 			}
-			pods := f.Kubernetes().Pods()
+		}
+		return uids
+	}
+
+	for name, tt := range tests {
+		rig.Subtest(t, name, rig.CSM(fakes.CSM12), func(t *testing.T, f *rig.Fixture) {
+			tt.addPod(f.Kubernetes(), "ncn-w001")
+			podsBefore := podUIDsOn(f, "ncn-w001")
 			bootID := rig.KubeNode(t, f.Kubernetes(), "ncn-w002").BootID
 
 			err := rig.NewJobService(f.Site).Run(t.Context(), ncn.Spec{
 				Op: ncn.OpReboot, Hosts: []string{"ncn-w001", "ncn-w002"},
-				Drain: &ncn.DrainArgs{Policy: kube.Policy{EmptyDir: true, MustFinish: mustFinish}},
+				Drain: &ncn.DrainArgs{Policy: kube.Policy{EmptyDir: true, MustFinish: tt.mustFinish}},
 			})
 
 			require.ErrorContains(t, err, "1 done, 1 deferred")
 			require.NotEqual(t, bootID, rig.KubeNode(t, f.Kubernetes(), "ncn-w002").BootID)
 			require.False(t, rig.KubeNode(t, f.Kubernetes(), "ncn-w001").Unschedulable)
-			for _, old := range pods {
-				isSame := func(p kube.Pod) bool { return p.UID == old.UID }
-				isKept := slices.ContainsFunc(f.Kubernetes().Pods(), isSame)
-				require.True(t, isKept || old.Node != "ncn-w001", old.Name)
-			}
+			require.Subset(t, podUIDsOn(f, "ncn-w001"), podsBefore, "the blocked node keeps all its pods")
 		})
 	}
 }

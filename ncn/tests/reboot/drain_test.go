@@ -23,14 +23,6 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/csm"
 )
 
-// addBlockingBudget adds a disruption budget that allows no eviction of the StatefulSet pods on the
-// node.
-func addBlockingBudget(k memkube.Admin, node string) {
-	k.AddWorkload(memkube.Workload{Kind: "StatefulSet", Namespace: "user", Name: "db", Replicas: 1, On: []string{node}})
-	k.AddBudget(kube.PodDisruptionBudget{Meta: kube.Meta{Namespace: "user", Name: "db-never"}, MaxUnavailable: "0",
-		Selector: &kube.Selector{MatchLabels: map[string]string{"app": "db"}}})
-}
-
 func TestDrainAndUncordon(t *testing.T) {
 	rig.Run(t, rig.CSM(fakes.CSM12), func(t *testing.T, f *rig.Fixture) {
 		host := f.Cluster.Site().Host("ncn-w001")
@@ -141,14 +133,14 @@ func TestCancelWhileWaitingForCapacity(t *testing.T) {
 		go func() {
 			ended <- engine.Run(t.Context(), plan, engine.WithJournal(f.Journal()), lifecycle.WithStop(stop))
 		}()
-		time.Sleep(5 * time.Minute)
+		time.Sleep(5 * time.Minute) // until the run is waiting for capacity
 		close(stop)
 		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(<-ended), "a run that is stopped can be resumed")
 
 		go func() {
 			ended <- engine.Resume(t.Context(), plan.ID, rig.PlannerOf(site), engine.WithJournal(f.Journal()))
 		}()
-		time.Sleep(5 * time.Minute)
+		time.Sleep(5 * time.Minute) // until it is waiting again
 
 		asked := time.Now()
 		require.NoError(t, engine.Cancel(t.Context(), plan.ID, rig.PlannerOf(site), "not now",
@@ -321,7 +313,7 @@ func TestCordonOfAFailedRebuildGoesWithTheNext(t *testing.T) {
 			return engine.Run(t.Context(), plan, engine.WithJournal(f.Journal()))
 		}
 		f.Fail(fakes.PowerSetBoot.On("ncn-w001").After(rig.OverrideWritesBeforeErase), lifecycle.Denied)
-		require.Error(t, run())
+		require.ErrorIs(t, run(), lifecycle.Denied)
 		require.True(t, rig.KubeNode(t, f.Kubernetes(), "ncn-w001").Unschedulable)
 
 		require.NoError(t, run())
@@ -391,7 +383,7 @@ func TestRebuildWithAPodThatToleratesTheCordon(t *testing.T) {
 			Kind: "Deployment", Namespace: "user", Name: "ballast", Replicas: 60,
 			On: slices.Repeat([]string{"ncn-w002", "ncn-w003"}, 30),
 		})
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute) // until the pods are running
 		plan, err := rig.PlanHost(t.Context(), f.Site.Host("ncn-w001"), ncn.OpRebuild, ncn.Worker)
 		require.NoError(t, err)
 

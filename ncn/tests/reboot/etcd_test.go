@@ -89,21 +89,31 @@ func (u withoutEtcdUnit) Run(ctx context.Context, n lifecycle.Node, cmd lifecycl
 }
 
 func TestAbsentEvidenceIsNoHealthyControlPlane(t *testing.T) {
-	for name, isExternal := range map[string]bool{"stacked etcd": false, "external etcd": true} {
+	tests := map[string]struct {
+		isExternal   bool
+		wantErr      error
+		wantRebooted []string
+	}{
+		"stacked etcd":  {wantErr: lifecycle.Precondition},
+		"external etcd": {isExternal: true, wantRebooted: []string{"ncn-m001"}},
+	}
+
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				cluster := newPlainCluster(t, fakes.Layout{Masters: 3, Workers: 2})
-				cluster.site.ExternalEtcd = isExternal
+				cluster.site.ExternalEtcd = tt.isExternal
 				cluster.site.Kube = withoutStaticPods{cluster.Kube(), "ncn-m002"}
 
 				require.ErrorIs(t, ncn.CheckHealthy(t.Context(), cluster.site.Host("ncn-m002")), lifecycle.Precondition)
 				err := ncn.CheckSafeToDisrupt(t.Context(), cluster.site.Host("ncn-m001"))
 				require.ErrorIs(t, err, lifecycle.Precondition)
 
+				// A master without an etcd unit is healthy only if etcd runs elsewhere.
 				cluster.site.Kube = cluster.Kube()
 				cluster.site.Exec = withoutEtcdUnit{cluster.Exec()}
-				require.Equal(t, isExternal, ncn.Reboot(t.Context(), cluster.site.Host("ncn-m001")) == nil)
-				require.Equal(t, isExternal, len(cluster.listRebooted()) > 0)
+				require.ErrorIs(t, ncn.Reboot(t.Context(), cluster.site.Host("ncn-m001")), tt.wantErr)
+				require.ElementsMatch(t, tt.wantRebooted, cluster.listRebooted())
 			})
 		})
 	}
@@ -128,14 +138,15 @@ func TestMembersOfEtcdNeedNotHaveTheNamesOfNodes(t *testing.T) {
 		cluster := newPlainCluster(t, fakes.Layout{Masters: 3, Workers: 1})
 		cluster.site.Exec = withoutEtcdUnit{cluster.Exec()}
 		states := []struct {
-			isExternal bool
-			down       int
-			mayGoDown  bool
+			isExternal     bool
+			down           int
+			wantDisruptErr error
+			wantHealthErr  error
 		}{
-			{isExternal: false, down: 0, mayGoDown: true},
-			{isExternal: false, down: 1, mayGoDown: false},
-			{isExternal: true, down: 1, mayGoDown: true},
-			{isExternal: true, down: 2, mayGoDown: false},
+			{isExternal: false, down: 0},
+			{isExternal: false, down: 1, wantDisruptErr: lifecycle.Precondition, wantHealthErr: lifecycle.Precondition},
+			{isExternal: true, down: 1},
+			{isExternal: true, down: 2, wantDisruptErr: lifecycle.Precondition},
 		}
 
 		for _, tt := range states {
@@ -143,8 +154,8 @@ func TestMembersOfEtcdNeedNotHaveTheNamesOfNodes(t *testing.T) {
 			cluster.site.Etcd = etcdWithOwnNames{down: tt.down}
 			master := cluster.site.Host("ncn-m001")
 
-			require.Equal(t, tt.mayGoDown, ncn.CheckSafeToDisrupt(t.Context(), master) == nil, "%+v", tt)
-			require.Equal(t, tt.isExternal || tt.down == 0, ncn.CheckHealthy(t.Context(), master) == nil, "%+v", tt)
+			require.ErrorIs(t, ncn.CheckSafeToDisrupt(t.Context(), master), tt.wantDisruptErr, "%+v", tt)
+			require.ErrorIs(t, ncn.CheckHealthy(t.Context(), master), tt.wantHealthErr, "%+v", tt)
 		}
 	})
 }

@@ -25,7 +25,7 @@ func TestRebootEvictsAPodWithAFixedNodeOnlyOnce(t *testing.T) {
 				cluster.k8s.AddWorkload(memkube.Workload{
 					Kind: kind, Namespace: "devices", Name: "gateway", Replicas: 1, NodeName: "worker1",
 				})
-				time.Sleep(time.Hour)
+				time.Sleep(time.Hour) // until the pod is ready and stable
 
 				err := ncn.Reboot(t.Context(), cluster.site.Host("worker1"))
 
@@ -46,7 +46,7 @@ func TestPodWithAFixedNodeRunsAgainAfterARebuild(t *testing.T) {
 				f.Kubernetes().AddWorkload(memkube.Workload{
 					Kind: kind, Namespace: "devices", Name: "gateway", Replicas: 1, NodeName: node,
 				})
-				time.Sleep(time.Hour)
+				time.Sleep(time.Hour) // until the pod is ready and stable
 
 				err := ncn.Rebuild(t.Context(), f.Site.Host(node), ncn.Worker)
 
@@ -70,7 +70,7 @@ func TestPodWithAFixedNodeDoesNotBlockTheRepairOfADeletedNode(t *testing.T) {
 		})
 		spec := n.PrepareDeadNode()
 		n.Cluster.Kubernetes().RemoveNode("worker1")
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour) // until the cluster has settled
 
 		require.NoError(t, n.RunAsJob(spec))
 		require.Equal(t, rig.ReinstalledOnce, n.Machine.Generation())

@@ -37,7 +37,7 @@ func TestAllNodesAreMaintainedControlPlaneFirst(t *testing.T) {
 		{Name: "agent-1", Role: lifecycle.Worker, XName: "x3000c0s30b0n0", BMC: "agent-1-mgmt"},
 	}}
 
-	for _, width := range []int{1, 2} {
+	for width, wantWorkersOverlap := range map[int]bool{1: false, 2: true} {
 		t.Run(fmt.Sprint(width, " at a time"), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				cluster := newPlainCluster(t, layout)
@@ -48,11 +48,12 @@ func TestAllNodesAreMaintainedControlPlaneFirst(t *testing.T) {
 
 				require.NoError(t, err)
 				hosts := cluster.lastJob().Hosts
-				for i, name := range all[1:4] {
+				for i, name := range []string{"ncn-m001", "ncn-m002", "ncn-m003"} {
 					require.Equal(t, name, hosts[i].Name)
 					require.False(t, hosts[i+1].Started.Before(hosts[i].Ended), "%s did not wait", hosts[i+1].Name)
 				}
-				require.Equal(t, width == 2, hosts[4].Started.Before(hosts[3].Ended), "only workers overlap")
+				firstWorker, secondWorker := hosts[3], hosts[4]
+				require.Equal(t, wantWorkersOverlap, secondWorker.Started.Before(firstWorker.Ended))
 			})
 		})
 	}
@@ -123,10 +124,10 @@ func TestDaemonSetWithoutAPodOnTheNode(t *testing.T) {
 	const status = `{"desiredNumberScheduled":3,"currentNumberScheduled":3,"numberReady":3}` // as under the taint
 	tests := map[string]struct {
 		podSpec string
-		isBack  bool
+		want    error
 	}{
-		"it no longer selects the node": {podSpec: `{"nodeSelector":{"pool":"other"}}`, isBack: true},
-		"it selects every node":         {podSpec: `{}`, isBack: false},
+		"it no longer selects the node": {podSpec: `{"nodeSelector":{"pool":"other"}}`},
+		"it selects every node":         {podSpec: `{}`, want: lifecycle.Timeout},
 	}
 
 	for name, tt := range tests {
@@ -150,7 +151,7 @@ func TestDaemonSetWithoutAPodOnTheNode(t *testing.T) {
 				removePod := func(string) { cluster.k8s.RemovePod(pod.Ref()) }
 				err = cluster.maintainWith(removePod, ncn.Spec{Hosts: workersUpTo(1)})
 
-				require.Equal(t, tt.isBack, err == nil, "%v", err)
+				require.ErrorIs(t, err, tt.want)
 			})
 		})
 	}
@@ -179,7 +180,7 @@ func TestUnlockBringsTheDaemonPodThatTheTaintKeepsAway(t *testing.T) {
 						cluster.k8s.RemovePod(pod.Ref())
 					}
 				}
-				time.Sleep(time.Minute)
+				time.Sleep(time.Minute) // long enough for a replacement pod
 				require.Len(t, cluster.podsIn("storage"), 3)
 				require.ErrorContains(t, ncn.CheckHealthy(ctx, host), ncn.UnverifiedTaint)
 				require.ErrorAs(t, ncn.Reboot(ctx, cluster.site.Host("ncn-w002")), new(*ncn.DisruptionLimitError))

@@ -13,6 +13,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/memkube"
+	"github.com/ncnkit/lifecycle/internal/test/rig"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -72,7 +73,7 @@ func TestPodThatWasCrashLoopingBeforeDoesNotFailTheNode(t *testing.T) {
 				})
 				cluster.setCrashLoop("network", "worker1", lifetime)
 				cluster.setCrashLoop("shop", "worker2", lifetime)
-				time.Sleep(time.Hour)
+				time.Sleep(time.Hour) // so that the crash loops predate the reboot
 				cluster.waitUntilReady("network", "worker1")
 
 				require.NoError(t, ncn.Reboot(t.Context(), cluster.site.Host("worker1")))
@@ -183,7 +184,7 @@ func TestPodThatStartsCrashingInTheSoakStopsTheJob(t *testing.T) {
 		spec.Policy.Canary = 1
 		spec.Policy.Waves.Soak = lifecycle.Duration(30 * time.Minute)
 
-		require.Error(t, cluster.jobs.Run(t.Context(), spec))
+		require.ErrorIs(t, cluster.jobs.Run(t.Context(), spec), lifecycle.Incomplete)
 		require.Equal(t, []string{"worker1"}, cluster.listRebooted())
 	})
 }
@@ -200,7 +201,7 @@ func TestEvictedPodInACrashLoopStopsTheJob(t *testing.T) {
 
 		err := cluster.jobs.Run(t.Context(), ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"worker1", "worker2"}})
 
-		require.Error(t, err)
+		rig.RequireFailedCheck(t, err, "workloads")
 		require.Equal(t, []string{"worker1"}, cluster.listRebooted())
 	})
 }
@@ -212,7 +213,8 @@ func TestPinnedPodInACrashLoopStopsTheJob(t *testing.T) {
 		cluster.addQueue()
 		cluster.afterStep("uncordon", func(node string) { cluster.setCrashLoop("queue", node, 30*time.Second) })
 
-		require.Error(t, cluster.jobs.Run(t.Context(), ncn.Spec{Op: ncn.OpReboot, Hosts: threeWorkers}))
+		err := cluster.jobs.Run(t.Context(), ncn.Spec{Op: ncn.OpReboot, Hosts: threeWorkers})
+		rig.RequireFailedCheck(t, err, "workloads")
 		require.Equal(t, threeWorkers[:1], cluster.listRebooted())
 	})
 }
@@ -229,7 +231,8 @@ func TestMemberThatHasJustRestartedIsStillAwaited(t *testing.T) {
 					p.Conditions[0].Since = time.Now()
 				})
 
-				require.Error(t, cluster.jobs.Run(t.Context(), ncn.Spec{Op: ncn.OpReboot, Hosts: threeWorkers}))
+				err := cluster.jobs.Run(t.Context(), ncn.Spec{Op: ncn.OpReboot, Hosts: threeWorkers})
+				rig.RequireFailedCheck(t, err, "workloads")
 				require.Equal(t, threeWorkers[:1], cluster.listRebooted())
 			})
 		})

@@ -41,7 +41,7 @@ func TestLongDeletedPodCausesNoNightlyOutage(t *testing.T) {
 		cluster.addBystander()
 		leftover := cluster.addJobPod(kube.Succeeded, "example.org/uninstalled")
 		require.NoError(t, cluster.site.Kube.DeletePod(t.Context(), leftover, nil))
-		time.Sleep(7 * 24 * time.Hour)
+		time.Sleep(7 * 24 * time.Hour) // the finalizer keeps the pod for a week
 
 		err := cluster.runNight(cluster.newTimer("worker1"))
 
@@ -124,7 +124,7 @@ func TestDrainThatTimedOutIsRetriedOnceADay(t *testing.T) {
 				require.Equal(t, 2, cluster.countEvictions("shop/db"), "evictions by the second night")
 
 				cluster.k8s.RemovePod(blocker)
-				time.Sleep(time.Hour)
+				time.Sleep(time.Hour) // until the timer's next hourly call
 				_, err = timer.Run(t.Context())
 				require.NoError(t, err, "the same night, once the blocker is gone")
 				require.Equal(t, []string{"worker1"}, cluster.listRebooted())
@@ -175,7 +175,7 @@ func TestDrainThatTimedOutAfterItsEvictionsIsRetriedOnceADay(t *testing.T) {
 				require.Equal(t, 2, cluster.countEvictions("shop/db"), "evictions by the second night")
 
 				removeBlocker()
-				time.Sleep(time.Hour)
+				time.Sleep(time.Hour) // until the timer's next hourly call
 				_, err = timer.Run(t.Context())
 				require.NoError(t, err, "the same night, once the blocker is gone")
 			})
@@ -201,7 +201,7 @@ func TestDryRunNamesPodsThatAreStuckTerminating(t *testing.T) {
 
 		require.Empty(t, listStuckPods(), "the pods are within their grace period")
 
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour) // past the grace period
 		want := map[kube.PodRef]kube.DrainBehavior{hung: kube.BehaviorWait, leftover: kube.BehaviorSkip}
 		require.Equal(t, want, listStuckPods())
 	})

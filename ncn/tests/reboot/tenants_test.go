@@ -132,7 +132,7 @@ func TestTimerGoesOnOnlyIfTheWorkloadFailsWithoutTheUpdate(t *testing.T) {
 		"a pod that is still starting": {
 			failsOn: "worker1",
 			then: func(c plainCluster) {
-				time.Sleep(24 * time.Hour)
+				time.Sleep(24 * time.Hour) // until the next night
 				c.moveTenantPod("worker3")
 			},
 		},

@@ -18,6 +18,7 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/memkube"
 	"github.com/ncnkit/lifecycle/internal/disruption"
+	"github.com/ncnkit/lifecycle/internal/test/rig"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/kube"
@@ -207,7 +208,7 @@ func TestTimerIsBlockedForTheNodeOfAKilledOwner(t *testing.T) {
 		isBroken.Store(true)
 		var running disruption.Table
 		time.AfterFunc(time.Minute, func() { running, _ = disruption.Read(t.Context(), cluster.Kube()) })
-		require.Error(t, cluster.passNight())
+		rig.RequireFailedCheck(t, cluster.passNight(), "ecc")
 
 		// Restore the locks from while the job was running, as if its owner had been killed.
 		_, err := disruption.Update(t.Context(), cluster.Kube(), "ncn-w001", func(r *disruption.Table) error {
@@ -237,7 +238,7 @@ func TestTimerRunsAfterJobOnceTheLastNodeHasHealed(t *testing.T) {
 		isBroken := cluster.addHealthCheck("ncn-w003")
 		isBroken.Store(true)
 
-		require.Error(t, cluster.passNight())
+		rig.RequireFailedCheck(t, cluster.passNight(), "ecc")
 		require.Empty(t, calls)
 
 		isBroken.Store(false)
@@ -248,22 +249,28 @@ func TestTimerRunsAfterJobOnceTheLastNodeHasHealed(t *testing.T) {
 }
 
 func TestTimerIsBlockedForACanaryThatBreaksInItsSoak(t *testing.T) {
-	for _, outcome := range []string{"heals", "is unlocked", "loses its owner"} {
-		t.Run(outcome, func(t *testing.T) {
+	tests := map[string]struct{ killOwner, forceUnlock bool }{
+		"heals":           {},
+		"is unlocked":     {forceUnlock: true},
+		"loses its owner": {killOwner: true},
+	}
+
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				cluster := newTimedCluster(t)
 				cluster.timer.Spec.Policy.Canary = 1
 				cluster.timer.Spec.Policy.Waves.Soak = lifecycle.Duration(time.Hour)
 				isBroken := cluster.addHealthCheck("ncn-w001")
 				time.AfterFunc(40*time.Minute, func() { isBroken.Store(true) })
-				if outcome == "loses its owner" {
+				if tt.killOwner {
 					cluster.interruptAfter(20 * time.Minute)
 				}
 
 				require.Error(t, cluster.passNight())
 				cluster.requireNightsBlockedBy("ncn-w001")
 
-				if outcome == "is unlocked" {
+				if tt.forceUnlock {
 					unlock := ncn.Spec{Op: ncn.OpUnlock, Hosts: workersUpTo(1), Force: "an old fault"}
 					require.NoError(t, cluster.jobs.Run(t.Context(), unlock))
 				} else {
@@ -285,7 +292,7 @@ func TestTimerIsBlockedForAConditionThatNeverEnds(t *testing.T) {
 		cluster.timer.Spec.If = "kernel"
 		cluster.timer.Retention = time.Hour
 
-		require.Error(t, cluster.passNight())
+		rig.RequireFailedCheck(t, cluster.passNight(), "condition")
 		cluster.requireNightsBlockedBy("ncn-w001")
 	})
 }
@@ -454,7 +461,7 @@ func TestTimerBesideOrdinaryTrouble(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				cluster := newTimedCluster(t)
 				tt.trouble(cluster)
-				time.Sleep(time.Hour)
+				time.Sleep(time.Hour) // until the cluster has noticed
 
 				if tt.deferred == "" {
 					cluster.requireNextNightCompletes()
@@ -495,7 +502,7 @@ func TestTimerSparesTheOtherMembersOfADeadNodesDatabase(t *testing.T) {
 					for _, node := range members[:deaths] {
 						cluster.Machine(node).PowerOff()
 					}
-					time.Sleep(time.Hour)
+					time.Sleep(time.Hour) // until the cluster has noticed
 
 					_, err := ncn.Timer{Site: cluster.site, Spec: ncn.Spec{
 						Op: ncn.OpReboot, Hosts: workersUpTo(9),
@@ -520,8 +527,8 @@ func TestTimerTakesAMasterThatFailsEachNightLast(t *testing.T) {
 			Do: ncn.Func(func(context.Context, ncn.Task) error { return errors.New("the disk is full") }),
 		}}
 
-		require.Error(t, cluster.passNight())
-		require.Error(t, cluster.passNight())
+		require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(cluster.passNight()))
+		require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(cluster.passNight()))
 
 		require.Equal(t, workersUpTo(3), cluster.listRebooted())
 	})
@@ -539,7 +546,7 @@ func TestTimerIsBlockedForANodeThatBreaksBeforeItsDisruption(t *testing.T) {
 			}),
 		}}
 
-		require.Error(t, cluster.passNight())
+		require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(cluster.passNight()))
 		require.ErrorAs(t, cluster.passNight(), new(*ncn.TimerBlockedError))
 
 		cluster.site.Actions = nil

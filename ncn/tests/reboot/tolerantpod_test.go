@@ -33,7 +33,7 @@ func TestPodThatReturnsToTheDrainedNodeStopsNoWork(t *testing.T) {
 					Kind: "Deployment", Namespace: "shop", Name: "web", Replicas: 20,
 					On: slices.Repeat([]string{"worker2", "worker3"}, 10),
 				})
-				time.Sleep(time.Hour)
+				time.Sleep(time.Hour) // until the pods are ready and stable
 
 				require.NoError(t, work(n))
 			})
