@@ -323,30 +323,39 @@ func TestNewHostKey(t *testing.T) {
 }
 
 func TestHostKeyAfterASeparateWipe(t *testing.T) {
-	for _, state := range []string{"on", "off", "off, another UUID"} {
+	for state, isOff := range map[string]bool{"on": false, "off": true} {
 		t.Run(state, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				f := newHostKeyFixture(t, "ncn-w002")
 				old := f.hostKeyFingerprint()
 				require.NoError(t, ncn.Drain(t.Context(), f.host))
 				require.NoError(t, ncn.Wipe(t.Context(), f.host, ncn.Worker))
-				if state != "on" {
+				if isOff {
 					rig.TurnOff(t, f.Cluster, f.host.Name)
 				}
 
-				if state == "off, another UUID" {
-					f.forgeInspectLine("uuid 1")
-					require.ErrorIs(t, ncn.Reboot(t.Context(), f.host), lifecycle.Incomplete)
-					require.Empty(t, f.stored)
-				} else {
-					require.NoError(t, ncn.Reboot(t.Context(), f.host))
-					f.requireNewKey(old)
-				}
+				require.NoError(t, ncn.Reboot(t.Context(), f.host))
 
+				f.requireNewKey(old)
 				require.NoError(t, kube.Uncordon(t.Context(), f.Kube(), f.host.Name, kube.AnyOwner()))
 			})
 		})
 	}
+
+	t.Run("off, another UUID", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			f := newHostKeyFixture(t, "ncn-w002")
+			require.NoError(t, ncn.Drain(t.Context(), f.host))
+			require.NoError(t, ncn.Wipe(t.Context(), f.host, ncn.Worker))
+			rig.TurnOff(t, f.Cluster, f.host.Name)
+			f.forgeInspectLine("uuid 1")
+
+			require.ErrorIs(t, ncn.Reboot(t.Context(), f.host), lifecycle.Incomplete)
+
+			require.Empty(t, f.stored)
+			require.NoError(t, kube.Uncordon(t.Context(), f.Kube(), f.host.Name, kube.AnyOwner()))
+		})
+	})
 }
 
 func TestStrictHostKeySources(t *testing.T) {

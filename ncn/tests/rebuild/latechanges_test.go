@@ -135,7 +135,7 @@ func TestChangesToTheNodeWhileNoProgramRunsSurviveTheRebuild(t *testing.T) {
 	rig.Run(t, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		f.PollLessOften()
 		change, requireKept := prepareLateChanges(f, "worker1")
-		require.Error(t, f.InterruptAfter("drain", ncn.OpRebuild, "worker1"))
+		require.ErrorIs(t, f.InterruptAfter("drain", ncn.OpRebuild, "worker1"), lifecycle.Canceled)
 		change()
 
 		require.NoError(t, f.Jobs().Execute(t.Context(), "j"))

@@ -105,30 +105,33 @@ func TestRebootKeepsADisarmedNode(t *testing.T) {
 // A reboot is refused if it would erase a node that was not wiped: the node may be armed only
 // because metal.no-wipe was lost (I3, I7).
 func TestRebootOfAnArmedNode(t *testing.T) {
-	tests := map[string]func(t *testing.T, cluster *fakes.Cluster){
-		"armed": func(t *testing.T, cluster *fakes.Cluster) {
-			require.NoError(t, bss.ArmDiskWipe(t.Context(), cluster.BSS(), cluster.Machine("ncn-w001").XName()))
+	tests := map[string]struct {
+		arm        func(t *testing.T, cluster *fakes.Cluster)
+		violations []string
+	}{
+		"armed": {
+			arm: func(t *testing.T, cluster *fakes.Cluster) {
+				require.NoError(t, bss.ArmDiskWipe(t.Context(), cluster.BSS(), cluster.Machine("ncn-w001").XName()))
+			},
 		},
-		"without the parameter": func(t *testing.T, cluster *fakes.Cluster) {
-			e, err := cluster.BSS().Get(t.Context(), cluster.Machine("ncn-w001").XName())
-			require.NoError(t, err)
-			e.Params = strings.Replace(e.Params, " metal.no-wipe=1", "", 1)
-			require.NoError(t, cluster.BSS().Put(t.Context(), e))
+		"without the parameter": {
+			arm: func(t *testing.T, cluster *fakes.Cluster) {
+				entry := rig.GetBSSEntry(t, cluster, cluster.Machine("ncn-w001").XName())
+				entry.Params = strings.Replace(entry.Params, " metal.no-wipe=1", "", 1)
+				require.NoError(t, cluster.BSS().Put(t.Context(), entry))
+			},
+			violations: []string{"I7 broken: the boot parameters of ncn-w001 were written without"},
 		},
 	}
 
-	for name, arrange := range tests {
+	for name, tt := range tests {
 		for state, off := range map[string]bool{"on": false, "off": true} {
 			t.Run(name+", node is "+state, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					var violations []string
-					if name == "without the parameter" {
-						violations = []string{"I7 broken: the boot parameters of ncn-w001 were written without"}
-					}
 					cluster := rig.NewClusterWithViolations(t, fakes.Layout{Workers: 1},
-						"the test itself removes the parameter", violations...)
+						"the test itself removes the parameter", tt.violations...)
 					site := cluster.Site()
-					arrange(t, cluster)
+					tt.arm(t, cluster)
 					if off {
 						rig.TurnOff(t, cluster, "ncn-w001")
 					}
@@ -190,33 +193,41 @@ func TestRebootOfANodeArmedAfterThePlan(t *testing.T) {
 // A BMC that turns another machine off is detected because the node still responds, and the other
 // machine is turned on again.
 func TestBMCOfAnotherMachine(t *testing.T) {
-	operations := map[string]func(context.Context, *fakes.Cluster, *ncn.Site) error{
-		"reboot": func(ctx context.Context, _ *fakes.Cluster, s *ncn.Site) error {
-			return ncn.Reboot(ctx, s.Host("ncn-w001"))
+	const (
+		wrongTarget   = "I2 broken: a step of the run for ncn-w001 acts on ncn-w002: power."
+		otherNodeDown = "I15 broken: ncn-w002"
+		erasedTooSoon = "I16 broken: ncn-w001 is erased, and its BMC has never accepted"
+	)
+	tests := map[string]struct {
+		run        func(context.Context, *fakes.Cluster, ncn.Host) error
+		violations []string
+	}{
+		"reboot": {
+			run: func(ctx context.Context, _ *fakes.Cluster, host ncn.Host) error {
+				return ncn.Reboot(ctx, host)
+			},
+			violations: []string{wrongTarget, otherNodeDown},
 		},
-		"rebuild": func(ctx context.Context, cluster *fakes.Cluster, s *ncn.Site) error {
-			return rig.PlanAndRunRebuild(ctx, cluster, s.Host("ncn-w001"), nil)
+		"rebuild": {
+			run: func(ctx context.Context, cluster *fakes.Cluster, host ncn.Host) error {
+				return rig.PlanAndRunRebuild(ctx, cluster, host, nil)
+			},
+			// The wipe comes before the power-off that reveals the mistake.
+			violations: []string{wrongTarget, otherNodeDown, erasedTooSoon},
 		},
 	}
 
-	for name, run := range operations {
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				violations := []string{
-					"I2 broken: a step of the run for ncn-w001 acts on ncn-w002: power.",
-					"I15 broken: ncn-w002",
-				}
-				if name == "rebuild" { // the wipe comes before the power-off that reveals the mistake
-					violations = append(violations, "I16 broken: ncn-w001 is erased, and its BMC has never accepted")
-				}
 				cluster := rig.NewClusterWithViolations(t, fakes.Layout{Workers: 3},
-					"the BMC controls the wrong machine", violations...)
+					"the BMC controls the wrong machine", tt.violations...)
 				site := cluster.Site()
 				wrongBMC := rig.BMCOfNode(cluster, "ncn-w002")
 				site.Power = rig.SwappedBMCs{Controller: site.Power, Other: wrongBMC}
 				boot := cluster.Machine("ncn-w001").BootID()
 
-				err := run(t.Context(), cluster, site)
+				err := tt.run(t.Context(), cluster, site.Host("ncn-w001"))
 
 				require.ErrorIs(t, err, lifecycle.Incomplete)
 				require.ErrorContains(t, err, "belongs to another machine")

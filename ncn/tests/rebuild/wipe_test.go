@@ -3,6 +3,7 @@ package rebuild_test
 import (
 	"context"
 	"io"
+	"io/fs"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -75,7 +76,7 @@ func TestWipeStopsAtAHeldDisk(t *testing.T) {
 				require.Equal(t, "/var/lib/containerd", machine.BlockDevice("/dev/sdc2").Overlay)
 				require.Equal(t, "/run/lib-containerd", machine.BlockDevice("/dev/sdc2").Mount)
 				_, err = machine.Stat("/var/lib/lifecycle/wiped")
-				require.Error(t, err, "the node is not marked as wiped")
+				require.ErrorIs(t, err, fs.ErrNotExist, "the node is not marked as wiped")
 			})
 		})
 	}
@@ -94,7 +95,7 @@ func TestRebuildStopsWhereADiskIsTaken(t *testing.T) {
 			})
 		}
 		cluster.OnCall(nil, func(c fakes.Call) error {
-			if c.Name == "ncn.wipe-start" { // the first disk is erased after a minute, the last after three
+			if c.Name == "ncn.wipe-start" { // after the wipe has begun, but before it reaches /dev/sde
 				time.AfterFunc(90*time.Second, holdLastDisk)
 			}
 			return nil
@@ -108,10 +109,10 @@ func TestRebuildStopsWhereADiskIsTaken(t *testing.T) {
 		left := rig.SignaturesOf(cluster, "ncn-w001")
 		require.NotEmpty(t, left["/dev/sde"])
 		require.Empty(t, left["/dev/sdd"])
+		require.NotEmpty(t, left["/dev/sdc"], "the wipe stops before it reaches this disk")
 		_, erased, _ := strings.Cut(err.Error(), "erased before that: ")
-		for _, name := range []string{"/dev/sdc", "/dev/sdd"} {
-			require.Equal(t, left[name] == "", strings.Contains(erased, name), "%s: %v", name, err)
-		}
+		require.NotContains(t, erased, "/dev/sdc")
+		require.Contains(t, erased, "/dev/sdd")
 
 		require.True(t, rig.KubeNode(t, cluster.Kubernetes(), "ncn-w001").Unschedulable)
 		require.False(t, rig.IsArmed(t, cluster, "ncn-w001"))
