@@ -91,7 +91,7 @@ func TestCancelDisarmsWithoutTheStore(t *testing.T) {
 				n.Site.Backups = wrong
 
 				require.NoError(t, n.Jobs().Cancel(t.Context(), id, "test"))
-				require.Error(t, n.Jobs().Execute(t.Context(), id))
+				require.ErrorIs(t, n.Jobs().Execute(t.Context(), id), lifecycle.Canceled)
 
 				require.False(t, rig.IsArmed(t, n.Cluster, n.Name))
 			})

@@ -104,7 +104,7 @@ func TestJobAsksForFilesAfterItsStoreIsReplaced(t *testing.T) {
 				n.FailJobAt("restore", spec)
 				replaceStore(t, n.Site)
 
-				require.Error(t, n.ContinueJob())
+				rig.RequireConsentError(t, n.ContinueJob(), "backup")
 				require.True(t, rig.IsCordoned(n.Cluster, node))
 
 				spec.Consent = rig.ConsentToBackup(node, ncn.CurrentFiles)

@@ -118,7 +118,9 @@ func TestContinuedRebootDoesNotBootItsNewSystemAgain(t *testing.T) {
 				require.NoError(t, err)
 				require.Equal(t, boot, n.Machine.BootID())
 				require.False(t, rig.IsArmed(t, n.Cluster, n.Name))
-				require.True(t, n.IsStorage() || rig.IsCordoned(n.Cluster, n.Name))
+				if !n.IsStorage() {
+					require.True(t, rig.IsCordoned(n.Cluster, n.Name))
+				}
 				requireLaterOperationsFinishRebuild(n)
 			})
 		})
@@ -148,7 +150,7 @@ func TestContinuedRebootRepeatsTheFailedActionOfItsSecondBoot(t *testing.T) {
 		n.MustRunOps(ncn.Restore, ncn.PostRebuild)
 		n.LosePower()
 
-		require.Error(t, n.ContinueJob(n.Jobs(), id))
+		require.ErrorIs(t, n.ContinueJob(n.Jobs(), id), lifecycle.Denied)
 		require.NoError(t, n.ContinueJob(n.Jobs(), id))
 		require.True(t, tune.hasSucceeded)
 
@@ -181,7 +183,7 @@ func TestRestartAcceptsTheHostKeyOfANodeThatCameUpLate(t *testing.T) {
 			n.TimeOutAtRebootAfterWipe()
 
 			require.NoError(t, n.RunOp(restart))
-			time.Sleep(time.Hour)
+			time.Sleep(time.Hour) // until the node is up
 
 			requireLaterOperationsFinishRebuild(n)
 		}
@@ -247,7 +249,7 @@ func TestResumedRunDoesNotEraseALaterInstallation(t *testing.T) {
 				rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
 					id := n.KillJobAfter(step, rig.RebuildSpec(n.Name))
 
-					time.Sleep(time.Hour)
+					time.Sleep(time.Hour) // until any boot has finished
 					require.NoError(t, n.WithOtherJournal().RunOp(ncn.Rebuild, ncn.Unreachable()))
 					time.Sleep(rig.Month)
 					n.WriteFileNow("newest")
@@ -255,7 +257,9 @@ func TestResumedRunDoesNotEraseALaterInstallation(t *testing.T) {
 						n.LosePower()
 					}
 
-					requireNoWritesBy(n, func() { require.Error(t, n.Jobs().Execute(t.Context(), id)) })
+					requireNoWritesBy(n, func() {
+						require.ErrorIs(t, n.Jobs().Execute(t.Context(), id), lifecycle.Conflict)
+					})
 					require.Equal(t, "newest", n.ReadFile())
 				})
 			})
@@ -285,7 +289,7 @@ func TestResumedRunDoesNotEraseAnInstallationMadeByHand(t *testing.T) {
 
 					err := n.Jobs().Execute(t.Context(), id)
 
-					require.Error(t, err)
+					require.ErrorIs(t, err, lifecycle.Incomplete)
 					require.Equal(t, "newest", n.ReadFile())
 					require.False(t, rig.IsArmed(t, n.Cluster, n.Name))
 				})
@@ -301,7 +305,7 @@ func TestResumedRunLeavesANodeThatTheOperationsHaveFinished(t *testing.T) {
 		_ = n.WithOtherJournal().RunOp(ncn.PostRebuildKube) // the old run's cordon may stay
 		require.NoError(t, n.Machine.PutFile("/var/lib/lifecycle/files", fakes.File{Data: []byte("restored x y\n")}))
 
-		requireNoWritesBy(n, func() { require.Error(t, n.Jobs().Execute(t.Context(), id)) })
+		requireNoWritesBy(n, func() { require.ErrorIs(t, n.Jobs().Execute(t.Context(), id), lifecycle.Conflict) })
 	})
 }
 
@@ -364,7 +368,7 @@ func TestCanceledRebuildDoesNotCallAnIntactNodeErased(t *testing.T) {
 
 		err := n.RunOp(ncn.Rebuild, ncn.Unreachable())
 
-		require.Error(t, err)
+		require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(err))
 		require.Equal(t, rig.NeverReinstalled, n.Machine.Generation())
 		require.NotContains(t, strings.Join(messages, "\n"), "erased")
 		require.Equal(t, ncn.OpPowerOn, rig.ProblemsOf(t, n.Site, n.Name)[0].Repair)
@@ -453,12 +457,12 @@ func TestWipedStorageNodeIsNotBootedLongAfterItsDisksWereListed(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			rig.RunOnNode(t, fakes.CSM12, "ncn-s002", func(t *testing.T, n *rig.NodeFixture) {
 				id := n.KillJobAfter("power-off", rig.RebuildSpec(n.Name))
-				time.Sleep(24 * time.Hour)
+				time.Sleep(24 * time.Hour) // longer than permit.ObservationLifetime
 				removeSystemDisks(n)
 
 				err := proceed(n, id)
 
-				require.Error(t, err)
+				rig.RequireConsentError(t, err, ncn.LossOSDs)
 				requireNoPowerOn(n)
 			})
 		})
@@ -479,7 +483,9 @@ func TestRewoundRunDoesNotUseItsSpentPermit(t *testing.T) {
 		require.NoError(t, err)
 		again.Steps = again.Steps[1:] // the snapshot has the node identified
 
-		requireNoWritesBy(n, func() { require.Error(t, rig.RunPlan(t.Context(), n.Site, again)) })
+		requireNoWritesBy(n, func() {
+			require.ErrorIs(t, rig.RunPlan(t.Context(), n.Site, again), lifecycle.Precondition)
+		})
 	})
 }
 
@@ -518,7 +524,7 @@ func TestWipedNodeThatMayHaveServedNeedsConsent(t *testing.T) {
 
 				err := n.ContinueJob(n.Jobs(), id)
 
-				require.Error(t, err)
+				require.ErrorIs(t, err, lifecycle.Incomplete)
 				require.Equal(t, "newest", n.ReadFile())
 			})
 		})
@@ -540,7 +546,7 @@ func TestPermitIsNotGrantedAfterABootSincePlanning(t *testing.T) {
 
 			err := n.Jobs().Execute(t.Context(), id)
 
-			require.Error(t, err)
+			require.ErrorIs(t, err, lifecycle.Incomplete)
 			require.Equal(t, "newest", n.ReadFile())
 		})
 	})
@@ -567,7 +573,7 @@ func TestPermitIsNotGrantedAfterABootSincePlanning(t *testing.T) {
 func TestResumedRebootDoesNotBootAStorageNodeThatWasOffForLong(t *testing.T) {
 	rig.RunOnNode(t, fakes.CSM12, "ncn-s002", func(t *testing.T, n *rig.NodeFixture) {
 		id := n.KillJobAfter("power-off", ncn.Spec{Op: ncn.OpReboot, Hosts: []string{n.Name}})
-		time.Sleep(24 * time.Hour)
+		time.Sleep(24 * time.Hour) // longer than permit.ObservationLifetime
 		removeSystemDisks(n)
 
 		err := n.Jobs().Execute(t.Context(), id)
@@ -585,7 +591,7 @@ func TestResumedRunChangesNoNodeThatItCannotAsk(t *testing.T) {
 			n.ServeForAMonth() // writes "newest"
 			n.Fail(fakes.Exec.On(n.Name).Times(1), lifecycle.Unavailable)
 
-			requireNoWritesBy(n, func() { require.Error(t, n.Jobs().Execute(t.Context(), id)) })
+			requireNoWritesBy(n, func() { require.ErrorIs(t, n.Jobs().Execute(t.Context(), id), lifecycle.Incomplete) })
 		})
 	})
 
@@ -594,16 +600,17 @@ func TestResumedRunChangesNoNodeThatItCannotAsk(t *testing.T) {
 			t.Run(fmt.Sprint("rebuilt by another controller/", step, "/", kind), func(t *testing.T) {
 				rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
 					id := n.KillJobAfter(step, rig.RebuildSpec(n.Name))
-					time.Sleep(time.Hour)
+					time.Sleep(time.Hour) // until any boot has finished
 					require.NoError(t, n.WithOtherJournal().RunOp(ncn.Rebuild, ncn.Unreachable()))
 					n.ServeForAMonth() // writes "newest"
 					n.Fail(fakes.Exec.On(n.Name).Times(3), kind)
 
-					requireNoWritesBy(n, func() { require.Error(t, n.Jobs().Execute(t.Context(), id)) })
+					requireNoWritesBy(n, func() {
+						require.ErrorIs(t, n.Jobs().Execute(t.Context(), id), lifecycle.Conflict)
+					})
 
-					// The newer permit stops the run before it contacts the node, so the fault is
-					// still pending.
-					require.Error(t, ncn.CheckHealthy(t.Context(), n.Site.Host(n.Name)))
+					// The run stops before it contacts the node, so the fault is still pending.
+					require.ErrorIs(t, ncn.CheckHealthy(t.Context(), n.Site.Host(n.Name)), lifecycle.Precondition)
 				})
 			})
 		}

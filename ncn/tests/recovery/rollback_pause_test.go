@@ -60,7 +60,7 @@ func startUpgrade(t *testing.T, f *rig.Fixture, host, step string) {
 // startSoak starts the job "upgrade", and returns while its canary, worker1, is soaking.
 func startSoak(t *testing.T, f *rig.Fixture) {
 	startUpgrade(t, f, "worker1", "uncordon")
-	time.Sleep(10 * time.Minute)
+	time.Sleep(10 * time.Minute) // until the soak has begun
 }
 
 func isPaused(t *testing.T, f *rig.Fixture, id string) bool {
@@ -88,7 +88,7 @@ func TestRollbackOfTheCanaryPausesItsUpgrade(t *testing.T) {
 			}
 
 			require.NoError(t, f.Jobs().Run(t.Context(), rollbackOf(hosts...), job.WithID("rollback")))
-			time.Sleep(8 * time.Hour)
+			time.Sleep(8 * time.Hour) // long enough for the upgrade to reach other nodes
 
 			require.Equal(t, []string{"upgrade"}, announced)
 			require.Equal(t, 4, f.Machine("worker1").Generation(), "rebuilt, upgraded and rolled back")
@@ -205,7 +205,7 @@ func TestRollbackWhileTheUpgradeInstallsAnotherNode(t *testing.T) {
 			startUpgrade(t, f, "worker2", "restore")
 
 			err := f.Jobs().Run(t.Context(), rollbackOf(tt.hosts...))
-			time.Sleep(8 * time.Hour)
+			time.Sleep(8 * time.Hour) // long enough for the upgrade to reach other nodes
 
 			require.ErrorIs(t, err, tt.want)
 			require.False(t, f.IsCordoned("worker2"), "the upgrade finishes the node that it has begun")
@@ -252,7 +252,7 @@ func TestResumedRollbackKeepsTheOperatorsDecisionToContinue(t *testing.T) {
 		ctx, interrupt := context.WithCancel(t.Context())
 		defer interrupt()
 		f.After("drain", interrupt)
-		require.Error(t, f.Jobs().Run(ctx, rollbackOf("worker1"), job.WithID("rollback")))
+		require.ErrorIs(t, f.Jobs().Run(ctx, rollbackOf("worker1"), job.WithID("rollback")), lifecycle.Canceled)
 		require.True(t, isPaused(t, f, "upgrade"))
 		require.NoError(t, f.Jobs().Continue(t.Context(), "upgrade"))
 

@@ -90,7 +90,7 @@ func TestRollbackAfterARefusedJobChangesNothing(t *testing.T) {
 		require.NoError(t, installVersion(n, "0.1.110", hosts...))
 		time.Sleep(12 * rig.Month)
 		repairBMC := n.BreakBMC()
-		require.Error(t, installVersion(n, "0.1.113", hosts...))
+		require.ErrorIs(t, installVersion(n, "0.1.113", hosts...), lifecycle.Deferred)
 		repairBMC()
 
 		err := n.Jobs().Run(t.Context(), ncn.Spec{Op: ncn.OpRollback, Hosts: hosts, Role: ncn.Worker})

@@ -39,7 +39,7 @@ func TestCanaryThatIsRolledBackFailsItsSoak(t *testing.T) {
 				spec.Policy.MaxUnavailable.Count = 2
 				result := make(chan error, 1)
 				go func() { result <- n.Jobs().Run(t.Context(), spec) }()
-				time.Sleep(time.Hour)
+				time.Sleep(time.Hour) // until the canary is soaking
 
 				rollback := ncn.Spec{Op: ncn.OpRollback, Hosts: []string{n.Name}, Role: ncn.Worker}
 				require.NoError(t, other.Jobs().Run(t.Context(), rollback))
