@@ -19,7 +19,8 @@ func TestDisksOfACanceledRebuildAreNotErasedLater(t *testing.T) {
 		t.Run("canceled after "+step, func(t *testing.T) {
 			rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 				n.CancelAfter(step)
-				require.Error(t, n.Rebuild(ncn.EraseDisks(rig.WWNOf(n.System), rig.WWNOf(n.Data)), rig.AcceptData()))
+				err := n.Rebuild(ncn.EraseDisks(rig.WWNOf(n.System), rig.WWNOf(n.Data)), rig.AcceptData())
+				require.ErrorIs(t, err, lifecycle.Canceled)
 				n.LosePower()
 
 				rig.RequireConsentError(t, n.RebuildDeadNode(), "disks")
@@ -58,7 +59,7 @@ func TestDeadNodeWithoutABMCMustHaveItsBoard(t *testing.T) {
 		require.ErrorContains(t, err, "(loss ID: board)", "the only way to continue")
 		require.Equal(t, rig.NeverReinstalled, n.Machine.Generation())
 
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour) // until the old system is back
 		n.LosePower()
 		require.NoError(t, n.RebuildDeadNode(disks, ncn.Accept("board", "replaced today")))
 		n.RequireInService(rig.ReinstalledOnce)
@@ -85,23 +86,28 @@ func TestNewSystemGoesToTheDiskOfTheOldOne(t *testing.T) {
 }
 
 func TestStateOfTheOldSystemIsNotMountedAgain(t *testing.T) {
-	for at, isRefused := range map[string]bool{"/var/lib/containerd": false, "/var": true} {
-		t.Run("mounted at "+at, func(t *testing.T) {
-			rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
-				n.ChangeDataPartition(func(d *blockdev.Device) { d.Mount = at })
+	t.Run("container images need no consent", func(t *testing.T) {
+		rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+			n.ChangeDataPartition(func(d *blockdev.Device) { d.Mount = "/var/lib/containerd" })
 
-				if isRefused {
-					require.ErrorIs(t, n.Rebuild(), lifecycle.Precondition)
-					require.NoError(t, n.Rebuild(ncn.Accept("mount:/var", "nothing of value")))
-				} else {
-					require.NoError(t, n.Rebuild())
-				}
+			require.NoError(t, n.Rebuild())
 
-				require.False(t, n.IsMounted(at))
-				n.RequireDataDiskKept()
-			})
+			require.False(t, n.IsMounted("/var/lib/containerd"))
+			n.RequireDataDiskKept()
 		})
-	}
+	})
+
+	t.Run("all of var needs consent", func(t *testing.T) {
+		rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+			n.ChangeDataPartition(func(d *blockdev.Device) { d.Mount = "/var" })
+
+			require.ErrorIs(t, n.Rebuild(), lifecycle.Precondition)
+			require.NoError(t, n.Rebuild(ncn.Accept("mount:/var", "nothing of value")))
+
+			require.False(t, n.IsMounted("/var"))
+			n.RequireDataDiskKept()
+		})
+	})
 }
 
 func TestConsentSkipsOnlyTheMountsThatFail(t *testing.T) {
@@ -164,7 +170,7 @@ func TestArmedNodeThatRebootsByItselfIsNotInstalled(t *testing.T) {
 	rig.RunOnKubeadmNode(t, "worker2", rig.WithoutBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		n.AfterStep("arm", func(lifecycle.Event) {
 			n.Machine.Reboot()
-			time.Sleep(10 * time.Minute)
+			time.Sleep(10 * time.Minute) // until the node has booted
 		})
 
 		err := n.Rebuild()
