@@ -134,13 +134,13 @@ func TestLostOSDsAreKeptWhileCephMayNeedThem(t *testing.T) {
 
 			_, err := rig.PlanSpec(t.Context(), n.Site, specWithoutOSDs(n))
 
-			require.Error(t, err)
+			require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(err))
 		})
 	}
 }
 
 func TestLostOSDsAreCheckedAgainBeforeTheyAreDestroyed(t *testing.T) {
-	for _, after := range []string{"boot-device", "arm"} {
+	for after, wantArmStep := range map[string]bool{"boot-device": false, "arm": true} {
 		t.Run("a placement group goes down after "+after, func(t *testing.T) {
 			rig.Run(t, rig.CSM(fakes.CSM16), func(t *testing.T, f *rig.Fixture) {
 				n := backUpStorageNode(f)
@@ -159,7 +159,7 @@ func TestLostOSDsAreCheckedAgainBeforeTheyAreDestroyed(t *testing.T) {
 				err := n.RunOp(ncn.Rebuild, ncn.Unreachable(), rig.DestroyOSDs())
 
 				require.ErrorIs(t, err, lifecycle.Incomplete)
-				require.Equal(t, after == "arm", hasWritten("arm"))
+				require.Equal(t, wantArmStep, hasWritten("arm"))
 				require.False(t, hasWritten("power-on"))
 				require.False(t, rig.IsArmed(t, n.Cluster, n.Name))
 				require.Equal(t, before, rig.OSDSignatures(n.Machine))
@@ -215,7 +215,7 @@ func TestUnreachableStorageNodeOfAnOldImageIsTurnedOnOnlyByForce(t *testing.T) {
 		require.ErrorIs(t, ncn.PowerOn(t.Context(), n.Site.Host("ncn-w001"), force), lifecycle.Invalid)
 
 		require.NoError(t, n.RunOp(ncn.PowerOn, force))
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour) // until the node is up
 		require.NoError(t, n.RunOp(ncn.Unlock))
 		n.RequireInService("mine")
 	})
@@ -261,7 +261,7 @@ func TestSecondRebuildKeepsCephFilesThatSurvivedTheFirst(t *testing.T) {
 	for name, tt := range tests {
 		rig.Subtest(t, name, rig.CSM(fakes.CSM16), func(t *testing.T, f *rig.Fixture) {
 			n := backUpStorageNode(f)
-			time.Sleep(time.Hour)
+			time.Sleep(time.Hour) // so that the file is newer than the backup
 			n.WriteFile("newer")
 			n.LosePower()
 			n.FailJobAt(tt.firstFailsAt, ncn.Spec{Op: ncn.OpRebuild, Consent: rig.ConsentToUnreachable(n.Name)})

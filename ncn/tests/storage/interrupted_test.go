@@ -48,7 +48,7 @@ func TestRebuildAfterABootThatErasedNothing(t *testing.T) {
 			require.NoError(t, ncn.Backup(t.Context(), rig.DrainByHand(t, cluster, host)))
 			rig.TurnOff(t, cluster, host.Name)
 			_, err := rig.CancelOpAfter(t, cluster, "arm", ncn.OpRebuild, host, ncn.Worker, ncn.Unreachable())
-			require.Error(t, err)
+			require.ErrorIs(t, err, lifecycle.Canceled)
 			rig.TurnOn(t, cluster, host.Name)
 			time.Sleep(time.Hour)
 
@@ -217,7 +217,7 @@ func TestCanceledStorageUpgradeCanBeFinished(t *testing.T) {
 					_, err := rig.CancelOpAfter(t, cluster, step, ncn.OpRebuild, host, ncn.Storage, laterImage())
 					require.ErrorContains(t, err, "rebuild the node")
 
-					if step == "wipe" {
+					if step == "wipe" { // the new image is not in the boot parameters yet
 						require.ErrorContains(t, ncn.Reboot(t.Context(), host), "the boot parameters")
 						require.NoError(t, ncn.SetBootParameters(t.Context(), host, laterImage()))
 					}
@@ -241,9 +241,10 @@ func TestCanceledStorageUpgradeCanBeFinished(t *testing.T) {
 					require.NoError(t, engine.Retry(t.Context(), run, rig.PlannerOf(cluster.Site()),
 						engine.WithJournal(cluster.Journal())))
 
-					for _, c := range cluster.Calls()[before:] {
-						require.False(t, step == "restore" && c.By.Step == "arm-system",
-							"the reset is set for a node that has its files again")
+					if step == "restore" { // a reset would discard the restored files
+						for _, c := range cluster.Calls()[before:] {
+							require.NotEqual(t, "arm-system", c.By.Step)
+						}
 					}
 				})
 			})
@@ -274,13 +275,13 @@ func TestRebootKeepsARestoredStorageNode(t *testing.T) {
 		},
 		"after a canceled reboot": func(t *testing.T, cluster *fakes.Cluster, host ncn.Host) {
 			_, err := rig.CancelOpAfter(t, cluster, "power-on", ncn.OpReboot, host)
-			require.Error(t, err)
+			require.ErrorIs(t, err, lifecycle.Canceled)
 			require.NoError(t, ncn.Restore(t.Context(), host))
 
 			rig.TurnOff(t, cluster, host.Name)
 			require.ErrorIs(t, ncn.Reboot(t.Context(), host), ncn.ErrBootRisksOSDs)
 			require.NoError(t, ncn.PowerOn(t.Context(), host, ncn.Force("both system disks are present")))
-			time.Sleep(time.Hour)
+			time.Sleep(time.Hour) // until the node is up
 			require.ErrorIs(t, ncn.Reboot(t.Context(), host), lifecycle.Timeout, "Ceph does not run on it yet")
 		},
 	}
@@ -291,7 +292,7 @@ func TestRebootKeepsARestoredStorageNode(t *testing.T) {
 				cluster := newFourStorageCluster(t)
 				host := cluster.Site().Host("ncn-s001")
 				_, err := rig.CancelOpAfter(t, cluster, "arm-system", ncn.OpRebuild, host, ncn.Storage, laterImage())
-				require.Error(t, err)
+				require.ErrorIs(t, err, lifecycle.Canceled)
 
 				try(t, cluster, host)
 

@@ -195,7 +195,7 @@ func TestCancelDuringTheMove(t *testing.T) {
 		require.NoError(t, err)
 		ended := make(chan error, 1)
 		go func() { ended <- rig.RunPlan(t.Context(), site, plan) }()
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour) // until Ceph is moving the data
 
 		asked := time.Now()
 		require.NoError(t, engine.Cancel(t.Context(), plan.ID, rig.PlannerOf(site), "not now",
@@ -275,7 +275,9 @@ func TestResumedDestroyOSDsKeepsNewOSDFiles(t *testing.T) {
 
 		var returned bool
 		cluster.OnCall(func(c fakes.Call) error {
-			require.False(t, returned && c.Name == "ncn.osds-remove-files", "the new OSDs would lose their files")
+			if returned {
+				require.NotEqual(t, "ncn.osds-remove-files", c.Name, "the new OSDs would lose their files")
+			}
 			return nil
 		}, func(c fakes.Call) error {
 			if c.Name == "ncn.ceph-return" && !returned {
@@ -286,7 +288,7 @@ func TestResumedDestroyOSDsKeepsNewOSDFiles(t *testing.T) {
 			return nil
 		})
 
-		require.Error(t, engine.Run(ctx, plan, engine.WithJournal(first)))
+		require.ErrorIs(t, engine.Run(ctx, plan, engine.WithJournal(first)), lifecycle.Canceled)
 
 		// Stop Ceph, so that the resumed run finds that not all daemons are running yet.
 		stop := lifecycle.Command{

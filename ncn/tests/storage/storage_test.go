@@ -109,9 +109,9 @@ func TestRestoreIsRefusedWhileCephRuns(t *testing.T) {
 
 		machine.SetServiceEnabled("ceph.target", false)
 		require.NoError(t, ncn.Restore(t.Context(), host))
-		now, err := machine.ReadFile(keyring)
+		restored, err := machine.ReadFile(keyring)
 		require.NoError(t, err)
-		require.NotEqual(t, "newer", string(now))
+		require.NotEqual(t, "newer", string(restored))
 	})
 }
 
@@ -201,7 +201,7 @@ func TestSecondRebootAfterAWipe(t *testing.T) {
 
 		rig.TurnOff(t, cluster, "ncn-s001")
 		require.NoError(t, ncn.PowerOn(t.Context(), host, ncn.Force("both system disks are present")))
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour) // until the node is up
 		require.ErrorIs(t, ncn.Reboot(t.Context(), host), lifecycle.Timeout, "Ceph does not run on it yet")
 		require.Equal(t, rig.ReinstalledOnce, cluster.Machine("ncn-s001").Generation())
 
@@ -355,7 +355,7 @@ func TestRefusedWipeOfAStorageNode(t *testing.T) {
 				err = engine.Retry(t.Context(), rollout.RunID(run.Run, "ncn-s001"), rig.PlannerOf(cluster.Site()),
 					engine.WithJournal(cluster.Journal()))
 
-				require.Error(t, err)
+				require.ErrorIs(t, err, lifecycle.Incomplete)
 				rig.RequireNoCall(t, cluster, "ncn.wipe-start")
 			})
 		})
@@ -433,7 +433,7 @@ func removeOSDs(t *testing.T, cluster *fakes.Cluster, host string) {
 	list, _, _ := cluster.RunCeph("osd", "ls-tree", host)
 	osds := strings.Fields(list)
 	cluster.RunCeph(append([]string{"osd", "out"}, osds...)...)
-	time.Sleep(time.Hour)
+	time.Sleep(time.Hour) // until Ceph has moved the data
 
 	rig.TurnOff(t, cluster, host)
 	for _, osd := range osds {
