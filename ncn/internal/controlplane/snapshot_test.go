@@ -30,12 +30,13 @@ func TestOnlyACompleteSnapshotIsSaved(t *testing.T) {
 	sum := sha256.Sum256(page)
 	whole := append(page, sum[:]...)
 	tests := map[string]struct {
-		source snapshotSource
-		want   lifecycle.Kind
+		source    snapshotSource
+		want      lifecycle.Kind
+		wantSaved bool
 	}{
-		"complete":     {source: snapshotSource{data: whole}},
-		"no checksum":  {snapshotSource{data: page}, lifecycle.Invalid},
-		"stream fails": {snapshotSource{data: whole, err: lifecycle.Unavailable}, lifecycle.Unavailable},
+		"complete":     {source: snapshotSource{data: whole}, wantSaved: true},
+		"no checksum":  {source: snapshotSource{data: page}, want: lifecycle.Invalid},
+		"stream fails": {source: snapshotSource{data: whole, err: lifecycle.Unavailable}, want: lifecycle.Unavailable},
 	}
 
 	for name, tt := range tests {
@@ -45,7 +46,7 @@ func TestOnlyACompleteSnapshotIsSaved(t *testing.T) {
 			err := Etcd{Cluster: tt.source}.writeSnapshot(t.Context(), &archive, time.Time{})
 
 			require.Equal(t, tt.want, lifecycle.KindOf(err), "%v", err)
-			require.Equal(t, tt.want == "", bytes.Contains(archive.Bytes(), whole))
+			require.Equal(t, tt.wantSaved, bytes.Contains(archive.Bytes(), whole))
 		})
 	}
 }

@@ -15,12 +15,12 @@ func TestEtcdPods(t *testing.T) {
 	two, five := 2, 5
 	tests := map[string]struct {
 		change     func(*stubKube)
-		wantReason string // "" is fine
+		wantReason string // empty if healthy
 	}{
 		"complete":     {func(*stubKube) {}, ""},
 		"none at all":  {func(s *stubKube) { s.pods = nil; clear(s.objects) }, ""},
 		"no such kind": {func(s *stubKube) { clear(s.objects) }, ""},
-		"its own size": {func(s *stubKube) { s.addEtcdCluster("cray-hbtd-etcd", &five) }, ""},
+		"five members": {func(s *stubKube) { s.addEtcdCluster("cray-hbtd-etcd", &five) }, ""},
 		"a cluster of any name": {
 			func(s *stubKube) { s.addEtcdCluster("mine", &two); s.findPod("mine-0").Labels = nil },
 			"EtcdCluster mine has 1 of 2",
@@ -33,7 +33,7 @@ func TestEtcdPods(t *testing.T) {
 			func(s *stubKube) { s.findPod("cray-bos-etcd-0").Conditions = readyCondition("False") },
 			"cray-bos-etcd-0 on ncn-w001 is not ready",
 		},
-		"going": {
+		"terminating": {
 			func(s *stubKube) { s.findPod("cray-bos-etcd-0").Deleting = time.Unix(1, 0) }, "is being deleted",
 		},
 		"one finished": {
@@ -69,7 +69,7 @@ func TestEtcdPods(t *testing.T) {
 			p.Phase = kube.Succeeded
 			s.pods = append(s.pods, p)
 		}, ""},
-		"many": {func(s *stubKube) {
+		"many faults are summarized": {func(s *stubKube) {
 			s.addEtcdCluster("cray-hbtd-etcd", &five)
 			for i := range s.pods {
 				s.pods[i].Phase = kube.Pending
@@ -85,7 +85,11 @@ func TestEtcdPods(t *testing.T) {
 			ok, why, err := database.CheckEtcdPods(t.Context(), s)
 
 			require.NoError(t, err)
-			require.Equal(t, tt.wantReason == "", ok, why)
+			if tt.wantReason == "" {
+				require.True(t, ok, why)
+				return
+			}
+			require.False(t, ok)
 			require.Contains(t, why, tt.wantReason)
 		})
 	}

@@ -110,13 +110,13 @@ func TestPostgres(t *testing.T) {
 
 	tests := map[string]struct {
 		change     func(*stubKube)
-		wantReason string // "" is healthy
+		wantReason string // empty if healthy
 	}{
-		"healthy":      {func(*stubKube) {}, ""},
-		"no clusters":  {func(s *stubKube) { clear(s.objects) }, ""},
-		"two clusters": {func(s *stubKube) { s.addPostgres("sma", "sma-postgres", 2) }, ""},
-		"of one name":  {func(s *stubKube) { s.addPostgres("other", pgName, 2) }, ""},
-		"updating":     {status("Updating", 3), ""},
+		"healthy":             {func(*stubKube) {}, ""},
+		"no clusters":         {func(s *stubKube) { clear(s.objects) }, ""},
+		"two clusters":        {func(s *stubKube) { s.addPostgres("sma", "sma-postgres", 2) }, ""},
+		"same name elsewhere": {func(s *stubKube) { s.addPostgres("other", pgName, 2) }, ""},
+		"updating":            {status("Updating", 3), ""},
 		"create failed": {
 			status("CreateFailed", 3), `services/cray-sls-postgres: the Postgres operator reports "CreateFailed"`,
 		},
@@ -131,15 +131,15 @@ func TestPostgres(t *testing.T) {
 		"expired":              {endpoints(renewedAgo(time.Minute + time.Second)), "has not renewed its record since"},
 		"clock a minute ahead": {endpoints(renewedAgo(-time.Minute)), ""},
 		"clock far ahead":      {endpoints(renewedAgo(-time.Minute - time.Second)), "in the future"},
-		"ttl is no number":     {endpoints(recordWith("ttl", "soon")), `has ttl "soon"`},
+		"invalid ttl":          {endpoints(recordWith("ttl", "soon")), `has ttl "soon"`},
 		"ttl overflows":        {endpoints(recordWith("ttl", "9999999999")), "has ttl"},
 		"ttl of zero":          {endpoints(recordWith("ttl", "0")), "has ttl"},
-		"time is none":         {endpoints(recordWith("renewTime", "now")), `renewed at "now"`},
-		"leader is a stranger": {
+		"invalid renewTime":    {endpoints(recordWith("renewTime", "now")), `renewed at "now"`},
+		"leader is not a member": {
 			endpoints(recordWith("leader", "cray-bss-postgres-0")),
 			"leader cray-bss-postgres-0 is not one of its members",
 		},
-		"leader is another": {
+		"record names another leader": {
 			endpoints(recordWith("leader", pgName+"-1")),
 			"the leader record names cray-sls-postgres-1, but cray-sls-postgres-0 is leading",
 		},
@@ -148,14 +148,14 @@ func TestPostgres(t *testing.T) {
 			publishes(1, map[string]any{"role": "master"}),
 			"more than one leader: cray-sls-postgres-0, cray-sls-postgres-1",
 		},
-		"two, of two versions": {publishes(1, map[string]any{"role": "primary"}), "more than one leader"},
-		"nobody leads":         {publishes(0, nil), `leader cray-sls-postgres-0 reports its role as "replica"`},
-		"Patroni 4":            {publishes(0, map[string]any{"role": "primary"}), ""},
-		"of a standby":         {publishes(0, map[string]any{"role": "standby_leader"}), ""},
+		"master and primary": {publishes(1, map[string]any{"role": "primary"}), "more than one leader"},
+		"only replicas":      {publishes(0, nil), `leader cray-sls-postgres-0 reports its role as "replica"`},
+		"Patroni 4":          {publishes(0, map[string]any{"role": "primary"}), ""},
+		"standby cluster":    {publishes(0, map[string]any{"role": "standby_leader"}), ""},
 		"leader is starting": {
 			publishes(0, map[string]any{"role": "master", "state": "starting"}), `cray-sls-postgres-0 is "starting"`,
 		},
-		"leader's status": {
+		"invalid status of the leader": {
 			pod(0, func(p *kube.Pod) { p.Annotations["status"] = "[" }),
 			"the state of its leader is unknown: cray-sls-postgres-0: its status annotation is not valid",
 		},
@@ -163,10 +163,10 @@ func TestPostgres(t *testing.T) {
 		"streaming":        {publishes(1, map[string]any{"state": "streaming"}), ""},
 		"a member missing": {pod(2, func(p *kube.Pod) { p.Labels = nil }), "2 of 3 members are running"},
 		"a member stopped": {publishes(2, map[string]any{"state": "stopped"}), `cray-sls-postgres-2 is "stopped"`},
-		"a member's start": {
+		"a member failed to start": {
 			publishes(2, map[string]any{"state": "start failed"}), `cray-sls-postgres-2 is "start failed"`,
 		},
-		"status is no JSON": {
+		"invalid status of a member": {
 			pod(1, func(p *kube.Pod) { p.Annotations["status"] = "running" }),
 			"cray-sls-postgres-1: its status annotation is not valid",
 		},
@@ -178,8 +178,8 @@ func TestPostgres(t *testing.T) {
 			pod(1, func(p *kube.Pod) { p.Conditions = readyCondition("False") }),
 			"cray-sls-postgres-1 on ncn-w002 is not ready",
 		},
-		"it is going": {pod(1, func(p *kube.Pod) { p.Deleting = time.Unix(1, 0) }), "is being deleted"},
-		"a lost leader leads": {
+		"a member is terminating": {pod(1, func(p *kube.Pod) { p.Deleting = time.Unix(1, 0) }), "is being deleted"},
+		"leader is not ready": {
 			pod(0, func(p *kube.Pod) { p.Conditions = readyCondition("False") }),
 			"the state of its leader is unknown: services/cray-sls-postgres-0 on ncn-w001 is not ready",
 		},
@@ -214,7 +214,7 @@ func TestPostgres(t *testing.T) {
 			publishes(1, map[string]any{"role": "master"})(s)
 			pod(0, func(p *kube.Pod) { p.Conditions = readyCondition("False") })(s)
 		}, "2 of 3 members are running; services/cray-sls-postgres-0 on ncn-w001 is not ready"},
-		"optime is none": {endpoints(recordWith("optime", "far")), `the position "far"`},
+		"invalid optime": {endpoints(recordWith("optime", "far")), `the position "far"`},
 		"no optime":      {endpoints(recordWith("optime", "")), ""},
 		"no position of the leader": {func(s *stubKube) {
 			endpoints(recordWith("optime", ""))(s)
@@ -234,7 +234,7 @@ func TestPostgres(t *testing.T) {
 			s.setLeaderRecord("configmaps", pgName+"-leader", renewedAgo(0))
 			endpoints(recordWith("leader", ""))(s)
 		}, "it has no leader"},
-		"two sick clusters": {func(s *stubKube) {
+		"two unhealthy clusters": {func(s *stubKube) {
 			s.addPostgres("sma", "sma-postgres", 2)
 			s.findPod("sma-postgres-1").Annotations["status"] = pgStatus(map[string]any{
 				"role": "replica", "timeline": 1,
@@ -253,7 +253,11 @@ func TestPostgres(t *testing.T) {
 				ok, why, err := database.CheckPostgres(t.Context(), s)
 
 				require.NoError(t, err)
-				require.Equal(t, tt.wantReason == "", ok, why)
+				if tt.wantReason == "" {
+					require.True(t, ok, why)
+					return
+				}
+				require.False(t, ok)
 				require.Contains(t, why, tt.wantReason)
 			})
 		})
@@ -290,7 +294,9 @@ func FuzzPublishedMember(f *testing.F) {
 			return
 		}
 		require.True(t, json.Valid([]byte(text)))
-		require.True(t, status.Location == nil || *status.Location >= 0)
+		if status.Location != nil {
+			require.GreaterOrEqual(t, *status.Location, int64(0))
+		}
 		require.GreaterOrEqual(t, status.Timeline, int64(0))
 	})
 }

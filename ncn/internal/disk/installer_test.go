@@ -1,7 +1,6 @@
 package disk
 
 import (
-	"errors"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -136,13 +135,14 @@ func TestSelectForInstaller(t *testing.T) {
 
 			s, err := SelectForInstaller(tt.devices, tt.named)
 
-			choice, needsChoice := errors.AsType[*ChoiceError](err)
-			require.Equal(t, tt.choice != nil, needsChoice, "%v", err)
+			var choice *ChoiceError
 			switch {
-			case needsChoice:
+			case tt.choice != nil:
+				require.ErrorAs(t, err, &choice)
 				require.Equal(t, tt.choice, choice.Candidates)
 			case tt.erase == nil:
 				require.ErrorIs(t, err, lifecycle.Precondition)
+				require.NotErrorAs(t, err, &choice)
 			default:
 				require.NoError(t, err)
 			}

@@ -116,14 +116,15 @@ func TestLastingMounts(t *testing.T) {
 func TestListDevicesNeedsMounts(t *testing.T) {
 	const mounted = "mounted /srv /dev/sda / u xfs rw\n"
 	tests := map[string]struct {
-		replies replies
-		want    error
+		replies    replies
+		want       error
+		wantMounts int
 	}{
-		"mounted":         {replies{"ncn.mounts": {mounted}}, nil},
-		"nothing mounted": {replies{"ncn.mounts": {"fstab / /dev/sda rw\n"}}, refused},
-		"findmnt fails":   {replies{"ncn.mounts": {unreachable}}, unreachable},
-		"odd listing":     {replies{"ncn.mounts": {mounted}, "ncn.disks": {"oops"}}, refused},
-		"lsblk fails":     {replies{"ncn.mounts": {mounted}, "ncn.disks": {unreachable}}, unreachable},
+		"mounted":         {replies: replies{"ncn.mounts": {mounted}}, wantMounts: 1},
+		"nothing mounted": {replies: replies{"ncn.mounts": {"fstab / /dev/sda rw\n"}}, want: refused},
+		"findmnt fails":   {replies: replies{"ncn.mounts": {unreachable}}, want: unreachable},
+		"odd listing":     {replies: replies{"ncn.mounts": {mounted}, "ncn.disks": {"oops"}}, want: refused},
+		"lsblk fails":     {replies: replies{"ncn.mounts": {mounted}, "ncn.disks": {unreachable}}, want: unreachable},
 	}
 
 	for name, tt := range tests {
@@ -131,7 +132,7 @@ func TestListDevicesNeedsMounts(t *testing.T) {
 			devices, err := ListDevicesWithMounts(t.Context(), newNode(t, tt.replies).Machine)
 
 			require.ErrorIs(t, err, tt.want)
-			require.Equal(t, tt.want == nil, len(FindMountsOffRoot(devices)) == 1)
+			require.Len(t, FindMountsOffRoot(devices), tt.wantMounts)
 		})
 	}
 }

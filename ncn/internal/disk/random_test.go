@@ -22,70 +22,86 @@ type randomDisk struct {
 	want       string // erase, system, skip or refuse
 }
 
+// partitionContents lists signatures, with the lines of disks.sh that mark a partition as the
+// installation's own or as foreign data.
+var partitionContents = []struct{ signature, own, foreign string }{
+	{},
+	{signature: "xfs", own: "label %s CONLIB", foreign: "label %s HOME"},
+	{signature: "ext4", own: "label %s K8SLET", foreign: ""},
+	{signature: "LVM2_member", own: "owner %s -", foreign: "owner %s ceph-1 used -"},
+	{signature: "linux_raid_member", own: "owner %s MD_NAME=any:AUX", foreign: "owner %s MD_NAME=other:data"},
+}
+
+func oneOf[T any](r *rand.Rand, choices ...T) T { return choices[r.IntN(len(choices))] }
+
 // randomMachine returns one to six disks, which have no device names yet.
 func randomMachine(r *rand.Rand) []randomDisk {
 	var disks []randomDisk
 	for i := range 1 + r.IntN(6) {
-		wwn := fmt.Sprintf("0x5000c500%06x", r.IntN(1<<20)*16+i)
-		d := randomDisk{id: "wwn-" + wwn, signatures: []string{"gpt"}, want: "erase", tree: map[string]any{
-			"type": "disk", "size": 480103981056, "tran": "sata", "wwn": wwn, "serial": "S", "model": "M", "ro": false,
-			"mountpoint": nil,
-		}}
-		part := map[string]any{"type": "part", "size": 1 << 30, "mountpoint": nil}
-
-		// A single refused disk refuses the whole machine, so those cases are made rarer.
-		switch r.IntN(13) {
-		case 0:
-			d.tree["tran"], d.want = "usb", "skip"
-		case 1:
-			d.tree["ro"], d.want = true, "skip"
-		case 2:
-			d.tree["size"], d.want = 0, "skip"
-		case 3, 4:
-			part["mountpoint"], d.want = []string{"/", "/run/initramfs/live", "/metal/recovery"}[r.IntN(3)], "system"
-		case 5:
-			part["mountpoint"] = []string{"/var/lib/containerd", "/var/lib/kubelet"}[r.IntN(2)]
-		case 6:
-			d.signatures[0] = ""
-		case 7:
-			if r.IntN(4) == 0 {
-				part["mountpoint"], d.want = "/srv/data", "refuse"
-			}
-		case 8:
-			if r.IntN(4) == 0 {
-				d.signatures[0], d.want = "zfs_member", "refuse"
-			}
-		case 9:
-			if r.IntN(4) == 0 {
-				d.tree["wwn"], d.tree["serial"], d.want = nil, nil, "refuse"
-			}
-		case 10:
-			if r.IntN(4) == 0 {
-				part["type"], d.want = "mpath", "refuse"
-			}
-		case 11:
-			if r.IntN(4) == 0 {
-				d.tree["tran"], d.want = []string{"fc", "fcoe", "iscsi"}[r.IntN(3)], "refuse"
-			}
-		case 12:
-			d.tree["wwn"], d.tree["serial"], d.id = nil, wwn, "serial-"+wwn
-		}
-
-		if r.IntN(3) > 0 || part["mountpoint"] != nil || part["type"] != "part" {
-			d.tree["children"] = []any{part}
-			kind := r.IntN(5)
-			d.signatures = append(d.signatures, []string{"", "xfs", "ext4", "LVM2_member", "linux_raid_member"}[kind])
-			d.detail = []string{"", "label %s CONLIB", "label %s K8SLET", "owner %s -", "owner %s MD_NAME=any:AUX"}[kind]
-			if kind > 0 && d.want == "erase" && part["mountpoint"] == nil && r.IntN(8) == 0 {
-				d.detail = []string{
-					"", "label %s HOME", "", "owner %s ceph-1 used -", "owner %s MD_NAME=other:data",
-				}[kind]
-				d.want = "refuse"
-			}
-		}
-		disks = append(disks, d)
+		wwn := fmt.Sprintf("0x5000c500%06x", r.IntN(1<<20)*16+i) // the last digit makes it unique
+		disks = append(disks, newRandomDisk(r, wwn))
 	}
 	return disks
+}
+
+// newRandomDisk returns an ordinary SATA disk with at most one peculiarity, and maybe a partition.
+func newRandomDisk(r *rand.Rand, wwn string) randomDisk {
+	d := randomDisk{id: "wwn-" + wwn, signatures: []string{"gpt"}, want: "erase", tree: map[string]any{
+		"type": "disk", "size": 480103981056, "tran": "sata", "wwn": wwn, "serial": "S", "model": "M", "ro": false,
+		"mountpoint": nil,
+	}}
+	part := map[string]any{"type": "part", "size": 1 << 30, "mountpoint": nil}
+
+	type peculiarity struct {
+		want  string
+		apply func()
+	}
+	mountSystem := func() { part["mountpoint"] = oneOf(r, "/", "/run/initramfs/live", "/metal/recovery") }
+	peculiarities := []peculiarity{
+		{"skip", func() { d.tree["tran"] = "usb" }},
+		{"skip", func() { d.tree["ro"] = true }},
+		{"skip", func() { d.tree["size"] = 0 }},
+		{"system", mountSystem},
+		{"system", mountSystem}, // twice as likely
+		{"erase", func() { part["mountpoint"] = oneOf(r, "/var/lib/containerd", "/var/lib/kubelet") }},
+		{"erase", func() { d.signatures[0] = "" }},
+		{"refuse", func() { part["mountpoint"] = "/srv/data" }},
+		{"refuse", func() { d.signatures[0] = "zfs_member" }},
+		{"refuse", func() { d.tree["wwn"], d.tree["serial"] = nil, nil }},
+		{"refuse", func() { part["type"] = "mpath" }},
+		{"refuse", func() { d.tree["tran"] = oneOf(r, "fc", "fcoe", "iscsi") }},
+		{"erase", func() {
+			d.tree["wwn"] = nil
+			d.tree["serial"] = wwn
+			d.id = "serial-" + wwn
+		}},
+	}
+
+	// A single refused disk refuses the whole machine, so those cases are made rarer.
+	if p := oneOf(r, peculiarities...); p.want != "refuse" || r.IntN(4) == 0 {
+		p.apply()
+		d.want = p.want
+	}
+
+	needsPartition := part["mountpoint"] != nil || part["type"] != "part"
+	if r.IntN(3) > 0 || needsPartition {
+		d.addPartition(r, part)
+	}
+	return d
+}
+
+// addPartition adds the partition with random contents, which are occasionally foreign data.
+func (d *randomDisk) addPartition(r *rand.Rand, part map[string]any) {
+	contents := oneOf(r, partitionContents...)
+	d.tree["children"] = []any{part}
+	d.signatures = append(d.signatures, contents.signature)
+	d.detail = contents.own
+
+	mayBeForeign := contents.signature != "" && d.want == "erase" && part["mountpoint"] == nil
+	if mayBeForeign && r.IntN(8) == 0 {
+		d.detail = contents.foreign
+		d.want = "refuse"
+	}
 }
 
 // formatDiskListing names the disks in a random order, as the kernel might, and returns the output

@@ -167,23 +167,28 @@ func TestStorageNodeKeepsItsOSDs(t *testing.T) {
 
 func TestEachChangeOfASelectionIsRefused(t *testing.T) {
 	disks, names := []Disk{{ID: "a"}}, []string{"a"}
-	tests := map[string]Selection{
-		"wipe targets":  {WipeTargets: disks},
-		"system disks":  {System: disks},
-		"kept disks":    {Kept: disks},
-		"mounts":        {Umounts: names},
-		"volume groups": {Groups: names},
-		"arrays":        {Arrays: names},
-		"LUKS devices":  {Crypts: names},
-		"media":         {Media: names},
+	tests := map[string]struct {
+		selection     Selection
+		wantSystemErr error
+	}{
+		"wipe targets":  {selection: Selection{WipeTargets: disks}},
+		"system disks":  {selection: Selection{System: disks}, wantSystemErr: refused},
+		"kept disks":    {selection: Selection{Kept: disks}},
+		"mounts":        {selection: Selection{Umounts: names}},
+		"volume groups": {selection: Selection{Groups: names}},
+		"arrays":        {selection: Selection{Arrays: names}},
+		"LUKS devices":  {selection: Selection{Crypts: names}},
+		"media":         {selection: Selection{Media: names}},
 	}
 
-	for name, s := range tests {
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			require.NoError(t, s.checkUnchanged(s))
-			require.ErrorIs(t, s.checkUnchanged(Selection{}), refused, "%+v disappears", s)
-			require.ErrorIs(t, Selection{}.checkUnchanged(s), refused, "%+v appears", s)
-			require.Equal(t, s.System != nil, s.CheckSameSystemDisks(Selection{}) != nil, "%+v", s)
+			var empty Selection
+
+			require.NoError(t, tt.selection.checkUnchanged(tt.selection))
+			require.ErrorIs(t, tt.selection.checkUnchanged(empty), refused, "they disappear")
+			require.ErrorIs(t, empty.checkUnchanged(tt.selection), refused, "they appear")
+			require.ErrorIs(t, tt.selection.CheckSameSystemDisks(empty), tt.wantSystemErr)
 		})
 	}
 }
@@ -198,9 +203,14 @@ func TestSystemDiskLacksPartitionTable(t *testing.T) {
 func TestParseDisksFindsTheDeviceOfAnOverlay(t *testing.T) {
 	devices, err := parseDisks([]byte(listing + "overlay /merged /mnt/stick/upper\n"))
 	require.NoError(t, err)
+
+	var found []string
 	for _, d := range devices {
-		require.Equal(t, d.Name == "/dev/sdb", d.overlay == "/merged", d.Name)
+		if d.overlay == "/merged" {
+			found = append(found, d.Name)
+		}
 	}
+	require.Equal(t, []string{"/dev/sdb"}, found)
 }
 
 func TestInstallerMustKeepEachLocalDisk(t *testing.T) {

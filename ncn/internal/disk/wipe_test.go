@@ -88,13 +88,14 @@ func runInBubble(t *testing.T, name string, test func(*testing.T)) {
 
 func TestWipeStartsOnlyOnThePlannedDisks(t *testing.T) {
 	tests := map[string]struct {
-		disks any
-		want  error
+		disks      any
+		want       error
+		wantStarts int
 	}{
-		"as planned":       {listing, nil},
-		"replaced disk":    {listingWith("eui.0025385", "eui.other"), refused},
-		"new foreign disk": {listingWith(`"usb"`, `"fc"`), refused},
-		"no listing":       {unreachable, unreachable},
+		"as planned":       {disks: listing, wantStarts: 1},
+		"replaced disk":    {disks: listingWith("eui.0025385", "eui.other"), want: refused},
+		"new foreign disk": {disks: listingWith(`"usb"`, `"fc"`), want: refused},
+		"no listing":       {disks: unreachable, want: unreachable},
 	}
 
 	for name, tt := range tests {
@@ -103,7 +104,7 @@ func TestWipeStartsOnlyOnThePlannedDisks(t *testing.T) {
 
 			require.ErrorIs(t, n.CheckDisksUnchanged(t.Context()), tt.want)
 			require.ErrorIs(t, n.WipeStep(nil).Do(t.Context()), tt.want)
-			require.Equal(t, tt.want == nil, n.calls[startScript] > 0)
+			require.Equal(t, tt.wantStarts, n.calls[startScript])
 		})
 	}
 }
@@ -121,15 +122,24 @@ func TestWipeNeedsTheLeaseBeforeAndAfterTheListing(t *testing.T) {
 
 func TestWipeUsesTheCurrentNamesOfDisks(t *testing.T) {
 	renamed := listingWith("nvme0n1", "nvme7n1", "sda", "sdz")
-	for erasesTables, tables := range map[bool]string{false: "", true: "table /dev/sdz\n"} {
-		t.Run(fmt.Sprint("ErasesTables=", erasesTables), func(t *testing.T) {
+	const header = "xname x\nidentity /id\nuuid u\nboot b\numount /var/lib/containerd\ngroup metal-vg0\n"
+	digest := fmt.Sprintf("digest %x\n", sha256.Sum256([]byte(renamed)))
+	tests := map[string]struct {
+		erasesTables bool
+		wantTargets  string
+	}{
+		"disks only":            {wantTargets: "disk /dev/nvme7n1\n"},
+		"with partition tables": {erasesTables: true, wantTargets: "table /dev/sdz\ndisk /dev/nvme7n1\n"},
+	}
+
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
 			n := newNode(t, replies{disksScript: {renamed}})
-			n.ErasesTables = erasesTables
+			n.ErasesTables = tt.erasesTables
 
 			require.NoError(t, n.WipeStep(nil).Do(t.Context()))
 
-			require.Equal(t, "xname x\nidentity /id\nuuid u\nboot b\numount /var/lib/containerd\ngroup metal-vg0\n"+
-				fmt.Sprintf("%sdisk /dev/nvme7n1\ndigest %x\n", tables, sha256.Sum256([]byte(renamed))), n.input)
+			require.Equal(t, header+tt.wantTargets+digest, n.input)
 		})
 	}
 }
@@ -264,11 +274,12 @@ func TestCheckNoDiskAdded(t *testing.T) {
 	const mirror = `{"blockdevices":[{"name":"a","type":"disk","size":1,"wwn":"a","mountpoint":"/"},
 		{"name":"b","type":"disk","size":1,"wwn":"b","mountpoint":"/"}]}` + "\nsignature a\nsignature b"
 	tests := []struct {
-		name    string
-		role    lifecycle.Role
-		disks   any
-		elapsed time.Duration // of the step's hour
-		want    error
+		name        string
+		role        lifecycle.Role
+		disks       any
+		elapsed     time.Duration // the step times out after an hour
+		want        error
+		wantMessage bool
 	}{
 		{name: "unmounted", disks: listingWith("/var/lib/containerd", "")},
 		{name: "new blank disk", disks: listingWith(`"rom"`, `"disk"`, `null,"model":"CD"`, `"S"`), want: refused},
@@ -277,7 +288,7 @@ func TestCheckNoDiskAdded(t *testing.T) {
 		{name: "storage node", role: lifecycle.Storage, disks: mirror},
 		{name: "storage node without a mirror", role: lifecycle.Storage, disks: listing, want: refused},
 		{name: "another host key", disks: lifecycle.Denied, want: lifecycle.Denied},
-		{name: "unreachable", disks: unreachable},
+		{name: "unreachable", disks: unreachable, wantMessage: true},
 		{name: "the step times out first", disks: unreachable, elapsed: 59 * time.Minute, want: lifecycle.Timeout},
 	}
 
@@ -289,7 +300,7 @@ func TestCheckNoDiskAdded(t *testing.T) {
 			defer cancel()
 
 			require.ErrorIs(t, n.CheckNoDiskAdded(ctx), tt.want)
-			require.Equal(t, tt.name == "unreachable", n.run.Message != "")
+			require.Equal(t, tt.wantMessage, n.run.Message != "", "message: %q", n.run.Message)
 		})
 	}
 }

@@ -326,12 +326,18 @@ func (r *restoreFixture) requireOldOrNew(t *testing.T, where string) {
 		if text == old || text == wanted {
 			continue
 		}
-		mode, dir := parsePermissions(text)
+
+		failure := fmt.Sprintf("%s: %s is neither the old nor the new one:\n%s\nold: %s\nnew: %s",
+			where, name, text, old, wanted)
+		require.NotEmpty(t, old, failure)
+		require.NotEmpty(t, wanted, failure)
+
+		mode, isDir := parsePermissions(text)
 		before, _ := parsePermissions(old)
 		after, _ := parsePermissions(wanted)
-		isRestricted := mode&^before == 0 && mode&^after == 0
-		require.True(t, dir && old != "" && wanted != "" && isRestricted,
-			"%s: %s is neither the old nor the new one:\n%s\nold: %s\nnew: %s", where, name, text, old, wanted)
+		extraPermissions := mode &^ (before & after)
+		require.True(t, isDir, failure)
+		require.Zero(t, extraPermissions, failure)
 	}
 }
 

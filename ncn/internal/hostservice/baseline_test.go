@@ -32,9 +32,9 @@ func TestSampleCheck(t *testing.T) {
 		unused = "SubState=dead TriggeredBy=app.socket ExecMainStartTimestampMonotonic=0"
 	)
 	tests := map[string]struct {
-		baseline  Baseline
-		then, now string
-		want      error
+		baseline      Baseline
+		before, after string
+		want          error
 	}{
 		"still running":            {ranBefore, first, first, nil},
 		"a listening socket":       {ranBefore, first, "SubState=listening InvocationID=1", nil},
@@ -57,9 +57,9 @@ func TestSampleCheck(t *testing.T) {
 
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			then, now := sampleWith(t, tt.baseline, tt.then), sampleWith(t, tt.baseline, tt.now)
+			before, after := sampleWith(t, tt.baseline, tt.before), sampleWith(t, tt.baseline, tt.after)
 
-			require.ErrorIs(t, now.Check(then), tt.want)
+			require.ErrorIs(t, after.Check(before), tt.want)
 		})
 	}
 }

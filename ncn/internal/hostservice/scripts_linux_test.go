@@ -108,6 +108,7 @@ func TestFixOwnersGivesDataAndConfigurationToTheNewAccount(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("needs root")
 	}
+
 	const oldID, daemonID, otherID = 4001, 1, 4003
 	for name, hasInitialDir := range map[string]bool{"by the image's directory": true, "by name": false} {
 		t.Run(name, func(t *testing.T) {
@@ -124,10 +125,14 @@ func TestFixOwnersGivesDataAndConfigurationToTheNewAccount(t *testing.T) {
 				put("/etc/db", 0, oldID)
 				put("/etc/other", otherID, otherID)
 			}
+
+			// The old system has the files under the old account.
 			restore()
 			status, err := ReadStatus(t.Context(), m, []Service{{Unit: "no-such-unit", Dir: root + "/db/main"}})
 			require.NoError(t, err)
 			services := []Service{status[0].Service}
+
+			// The new system has another account, and the restore brings back the old IDs.
 			require.NoError(t, os.RemoveAll(root+"/db"))
 			if hasInitialDir {
 				put("/db/main", daemonID, daemonID)

@@ -2,7 +2,6 @@ package kubenode_test
 
 import (
 	"context"
-	"errors"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -145,7 +144,7 @@ func TestStrandedPodsAreLeftOnlyOnANodeThatGoesDown(t *testing.T) {
 			Kind: "StatefulSet", Namespace: "shop", Name: "db", Replicas: 1, On: []string{node},
 		})
 		k.StopKubelet(node)
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute) // until the Node is NotReady
 	}
 
 	inAllCases := all(skipsPods, stranded)
@@ -246,7 +245,11 @@ func TestBlockedDrainIsMarkedAndUndone(t *testing.T) {
 				err := stub.Step(f.run.Context(t.Context()), drainStep(f))
 
 				require.Equal(t, tt.want, lifecycle.KindOf(err), "%v", err)
-				require.Equal(t, tt.want == refused, errors.Is(err, kubenode.ErrDrainBlocked))
+				if tt.want == refused {
+					require.ErrorIs(t, err, kubenode.ErrDrainBlocked)
+				} else {
+					require.NotErrorIs(t, err, kubenode.ErrDrainBlocked)
+				}
 				require.Equal(t, tt.wantNode, f.describeNode())
 			})
 		})

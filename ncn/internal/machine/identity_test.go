@@ -165,24 +165,24 @@ func TestInspectReportsHostKeyAndCommandLine(t *testing.T) {
 }
 
 func TestMarkNamesOnlyOwnBackups(t *testing.T) {
-	tests := map[string]bool{
-		"current":                    true,
-		"ncn-backups/w1/time-run":    true,
-		"ncn-backups/w10/time-run":   false,
-		"ncn-backups/w1/../m1/a":     false,
-		"ncn-backups/m1/../w1/a":     false,
-		"ncn-backups/w1/$(poweroff)": false,
+	tests := []struct{ source, want string }{
+		{source: "current", want: "current"},
+		{source: "ncn-backups/w1/time-run", want: "ncn-backups/w1/time-run"},
+		{source: "ncn-backups/w10/time-run", want: ""},
+		{source: "ncn-backups/w1/../m1/a", want: ""},
+		{source: "ncn-backups/m1/../w1/a", want: ""},
+		{source: "ncn-backups/w1/$(poweroff)", want: ""},
 	}
 
-	for source, isKept := range tests {
-		t.Run(source, func(t *testing.T) {
-			m := plannedMachine("files restoring "+source+" debian/12", nil)
+	for _, tt := range tests {
+		t.Run(tt.source, func(t *testing.T) {
+			m := plannedMachine("files restoring "+tt.source+" debian/12", nil)
 			m.Node.Name = "w1"
 
 			id, err := m.Inspect(t.Context())
 
 			require.NoError(t, err)
-			require.Equal(t, isKept, id.Mark.Source != "")
+			require.Equal(t, tt.want, id.Mark.Source)
 		})
 	}
 }

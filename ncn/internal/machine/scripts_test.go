@@ -113,7 +113,11 @@ func TestInspectScript(t *testing.T) {
 			m := Machine{IdentityFile: identityFile}
 			require.NoError(t, m.CheckXNameAndUUID(got))
 			m.Node.XName = "x"
-			require.Equal(t, tt.name == "CSM", m.CheckXNameAndUUID(got) == nil)
+			if tt.want.XName == "x" {
+				require.NoError(t, m.CheckXNameAndUUID(got))
+			} else {
+				require.Error(t, m.CheckXNameAndUUID(got), "a node with an xname must report it")
+			}
 		})
 	}
 }
@@ -256,9 +260,16 @@ func TestRewrittenXNameIsTheSameInstallation(t *testing.T) {
 
 func TestInspectScriptWithoutIdentityFile(t *testing.T) {
 	const stamp = "/var/lib/lifecycle/installed"
-	tests := []struct{ name, root, sysroot, stamp, want string }{
+	tests := []struct {
+		name, root, sysroot, stamp string
+		want                       string
+		wantImage                  Image
+	}{
 		{name: "kubeadm system", root: "u1 /dev/sda1", want: "u1"},
-		{name: "stamped system", root: "u1 /dev/sda1", stamp: "run-1\ndebian\n12\n", want: "u1/run-1"},
+		{
+			name: "stamped system", root: "u1 /dev/sda1", stamp: "run-1\ndebian\n12\n",
+			want: "u1/run-1", wantImage: Image{Path: "debian", Version: "12"},
+		},
 		{name: "ostree", root: "     composefs", sysroot: "u2 /dev/sda4", want: "u2"},
 		{name: "live system on an overlay", root: "     LiveOS_rootfs"},
 		{name: "live system on a snapshot", root: "u3 /dev/mapper/live-rw"},
@@ -282,7 +293,7 @@ func TestInspectScriptWithoutIdentityFile(t *testing.T) {
 			require.NoError(t, err)
 			require.Equal(t, tt.want, got.Installed)
 			require.Positive(t, got.InstalledAt().Unix())
-			require.Equal(t, tt.stamp != "", got.Booted.Image == Image{Path: "debian", Version: "12"})
+			require.Equal(t, tt.wantImage, got.Booted.Image)
 		})
 	}
 }

@@ -207,12 +207,13 @@ func TestPermitIsCheckedAfterTheChecksOfAStep(t *testing.T) {
 
 func TestOvertakenRunFindsNoStepDone(t *testing.T) {
 	tests := map[string]struct {
-		changes with
-		want    error
+		changes  with
+		want     error
+		wantDone bool
 	}{
-		"own permit":   {with{granted}, nil},
-		"later permit": {with{overtaken}, errLaterPermit},
-		"dry run":      {with{overtaken, dryRun}, nil},
+		"own permit":   {changes: with{granted}, wantDone: true},
+		"later permit": {changes: with{overtaken}, want: errLaterPermit},
+		"dry run":      {changes: with{overtaken, dryRun}, wantDone: true},
 	}
 
 	for name, tt := range tests {
@@ -223,7 +224,7 @@ func TestOvertakenRunFindsNoStepDone(t *testing.T) {
 			isDone, err := f.UnderPermit(lifecycle.Step{Effect: lifecycle.OneShot, Done: found}).Done(ctx)
 
 			require.ErrorIs(t, err, tt.want)
-			require.Equal(t, tt.want == nil, isDone)
+			require.Equal(t, tt.wantDone, isDone)
 		})
 	}
 }

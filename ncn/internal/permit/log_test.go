@@ -127,25 +127,27 @@ func TestNewestSerials(t *testing.T) {
 
 func TestCheckStore(t *testing.T) {
 	tests := map[string]struct {
-		store  *stub.Store
-		wanted []string
-		want   error
+		store    *stub.Store
+		required []string
+		wantID   string
+		wantErr  error
+		wantNew  bool
 	}{
-		"any store":        {stub.NewStore(), []string{""}, nil},
-		"the wanted store": {stub.NewStore(), []string{stub.StoreID}, nil},
-		"foreign":          {stub.NewStore(), []string{stub.StoreID, "", "other"}, refused},
-		"not mounted":      {&stub.Store{}, []string{stub.StoreID}, refused},
-		"new":              {&stub.Store{}, nil, ErrNewStore},
-		"down":             {&stub.Store{GetErr: retried}, nil, retried},
+		"any store":          {store: stub.NewStore(), required: []string{""}, wantID: stub.StoreID},
+		"the required store": {store: stub.NewStore(), required: []string{stub.StoreID}, wantID: stub.StoreID},
+		"foreign":            {store: stub.NewStore(), required: []string{stub.StoreID, "", "other"}, wantErr: refused},
+		"not mounted":        {store: &stub.Store{}, required: []string{stub.StoreID}, wantErr: refused},
+		"new":                {store: &stub.Store{}, wantErr: ErrNewStore, wantNew: true},
+		"down":               {store: &stub.Store{GetErr: retried}, wantErr: retried},
 	}
 
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			id, err := CheckStore(t.Context(), tt.store, tt.wanted...)
+			id, err := CheckStore(t.Context(), tt.store, tt.required...)
 
-			require.ErrorIs(t, err, tt.want)
-			require.Equal(t, errors.Is(tt.want, ErrNewStore), errors.Is(err, ErrNewStore))
-			require.Equal(t, tt.want == nil, id == stub.StoreID)
+			require.ErrorIs(t, err, tt.wantErr)
+			require.Equal(t, tt.wantNew, errors.Is(err, ErrNewStore), "%v", err)
+			require.Equal(t, tt.wantID, id)
 		})
 	}
 }

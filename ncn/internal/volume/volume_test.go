@@ -177,12 +177,18 @@ func TestLossOfAVolume(t *testing.T) {
 				wipe := fate
 				wipe.ErasesAll = true
 				lossByWipe, _ := v.DescribeLoss(wipe)
-				require.True(t, lossByWipe != "" || fate.IsSaved(v.path), "only a saved volume survives a full wipe")
+				if !fate.IsSaved(v.path) {
+					require.NotEmpty(t, lossByWipe, "only a saved volume survives a full wipe")
+				}
 			}
 
+			if tt.want == "" {
+				require.Empty(t, loss)
+				require.Empty(t, remedy)
+				return
+			}
 			require.Contains(t, loss, tt.want)
-			require.Equal(t, tt.want == "", loss == "", loss)
-			require.Equal(t, tt.want == "", remedy == "")
+			require.NotEmpty(t, remedy)
 		})
 	}
 }
