@@ -62,7 +62,7 @@ func TestUnknownStatusIsNeverDisarmed(t *testing.T) {
 
 			_, err := installer.Status(t.Context(), newOrder().Node)
 			require.ErrorIs(t, err, lifecycle.Internal, text)
-			require.Error(t, installer.Disarm(t.Context(), newOrder().Node), text)
+			require.ErrorIs(t, installer.Disarm(t.Context(), newOrder().Node), lifecycle.Internal, text)
 		})
 	}
 }
@@ -122,13 +122,13 @@ func TestCheckRefusesWhatArmCouldNotDo(t *testing.T) {
 // The commands succeed, but the status command always prints the same text.
 func TestArmAndDisarmAreVerified(t *testing.T) {
 	ctx, order := t.Context(), newOrder()
-	require.Error(t, cmdinstall.New(newConfig("disarmed")).Arm(ctx, order))
-	require.Error(t, cmdinstall.New(newConfig("armed")).Disarm(ctx, order.Node))
+	require.ErrorIs(t, cmdinstall.New(newConfig("disarmed")).Arm(ctx, order), lifecycle.Internal)
+	require.ErrorIs(t, cmdinstall.New(newConfig("armed")).Disarm(ctx, order.Node), lifecycle.Internal)
 
 	order.Image = &ncn.ImageRef{Path: "rocky", Version: "9"}
 	require.NoError(t, cmdinstall.New(newConfig(rocky9)).Arm(ctx, order))
 	order.Image.Version = "10"
-	require.Error(t, cmdinstall.New(newConfig(rocky9)).Arm(ctx, order))
+	require.ErrorIs(t, cmdinstall.New(newConfig(rocky9)).Arm(ctx, order), lifecycle.Internal)
 }
 
 func TestOrderIsInTheEnvironment(t *testing.T) {
@@ -188,10 +188,10 @@ func TestDocumentedStatusCommandsReadTheirPrograms(t *testing.T) {
 				return cmdinstall.New(cmdinstall.Config{Status: command}).Status(t.Context(), newOrder().Node)
 			}
 
-			for _, flag := range []string{tt.yes, tt.no} {
+			for flag, wantArmed := range map[string]bool{tt.yes: true, tt.no: false} {
 				got, err := status("echo '" + strings.Replace(tt.format, "FLAG", flag, 1) + "'")
 				require.NoError(t, err)
-				require.Equal(t, flag == tt.yes, got.Next.Armed)
+				require.Equal(t, wantArmed, got.Next.Armed, flag)
 			}
 
 			response := "echo '" + strings.Replace(tt.format, "FLAG", tt.no, 1) + "'"
