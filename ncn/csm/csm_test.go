@@ -341,17 +341,20 @@ func TestTokenFetchIsShared(t *testing.T) {
 			cred: lifecycle.Credential{Username: "me", Password: lifecycle.NewSecret("s1")},
 		})
 
-		for i, fresh := range []bool{false, true} {
+		requireParallelCallersGet := func(want string, fresh bool) {
 			var wg sync.WaitGroup
 			for range 20 {
 				wg.Go(func() {
-					s, err := tokens.Token(t.Context(), fresh)
+					token, err := tokens.Token(t.Context(), fresh)
 					require.NoError(t, err)
-					require.Equal(t, fmt.Sprintf("t%d", i+1), s.Reveal())
+					require.Equal(t, want, token.Reveal())
 				})
 			}
 			wg.Wait()
 		}
+
+		requireParallelCallersGet("t1", allowCached)
+		requireParallelCallersGet("t2", forceFresh)
 		require.Equal(t, 2, k.n)
 		require.Contains(t, k.forms[0], "client_id=me&")
 
@@ -362,7 +365,7 @@ func TestTokenFetchIsShared(t *testing.T) {
 		defer cancel()
 		_, err := tokens.Token(ctx, forceFresh)
 		require.ErrorIs(t, err, lifecycle.Timeout)
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute) // until the background request has ended
 	})
 }
 

@@ -162,8 +162,8 @@ func FuzzParseGoss(f *testing.F) {
 		}
 
 		for _, test := range tests {
-			require.False(t, test.Passed && test.Skipped)
-			require.Equal(t, test.Failed(), test.Message != "")
+			require.False(t, test.Passed && test.Skipped, "a test is both passed and skipped")
+			require.Equal(t, test.Failed(), test.Message != "", "exactly the failed tests have a message")
 			require.GreaterOrEqual(t, test.Duration, time.Duration(0))
 			for _, s := range []string{test.Title, test.Resource, test.Message} {
 				require.LessOrEqual(t, len(s), 500)

@@ -93,11 +93,16 @@ func TestGossExcusesOnlyForOtherNodesThatAreOut(t *testing.T) {
 	const self, other, third = "ncn-w001", "ncn-w002", "ncn-w003"
 	const nodes, pods = "nodes-ready", "service-etcd-health"
 	tests := map[string]struct {
-		title                        string
-		cordoned, crashing           []string
-		removed, stopped             string
-		unscheduled                  string // the node whose pod has no node now
-		injected, noPodList, excused bool
+		title       string // the Goss test that fails
+		cordoned    []string
+		crashing    []string // the nodes whose etcd pod is not ready
+		removed     string   // the node that is deleted from Kubernetes
+		stopped     string   // the node whose kubelet is stopped
+		unscheduled string   // the node whose etcd pod is now Pending
+		injected    bool     // the test fails regardless of the cluster's state
+		noPodList   bool
+
+		excused bool
 	}{
 		"another cordon":          {title: nodes, cordoned: []string{other}, excused: true},
 		"another node not ready":  {title: nodes, stopped: other, excused: true},
@@ -142,7 +147,7 @@ func TestGossExcusesOnlyForOtherNodesThatAreOut(t *testing.T) {
 			}
 			if tt.stopped != "" {
 				k.StopKubelet(tt.stopped)
-				time.Sleep(time.Minute)
+				time.Sleep(time.Minute) // until the Node is NotReady
 			}
 			if tt.injected {
 				cluster.FailGossTest(self, tt.title)

@@ -109,20 +109,35 @@ func (s *iscsiSite) beforeStep(step string, f func()) {
 
 // Since sbps-marshal 1.0.1, a worker without the label keeps its LUNs, but serves no clients.
 func TestDisabledISCSITargetsDoNotCountAsServers(t *testing.T) {
-	for release, want := range map[fakes.Release]error{fakes.CSM16: nil, fakes.CSM17: lifecycle.Precondition} {
-		t.Run(string(release), func(t *testing.T) {
-			onISCSISite(t, fakes.Layout{Release: release, Workers: 4}, func(t *testing.T, s *iscsiSite) {
-				s.removeLabel("ncn-w001", "ncn-w003", "ncn-w004")
+	t.Run("CSM 1.6 ignores the label", func(t *testing.T) {
+		onISCSISite(t, fakes.Layout{Release: fakes.CSM16, Workers: 4}, func(t *testing.T, s *iscsiSite) {
+			s.removeLabel("ncn-w001", "ncn-w003", "ncn-w004")
 
-				require.ErrorIs(t, ncn.Reboot(t.Context(), s.worker), want, release)
-				require.Equal(t, want == nil, len(s.Calls()) > 0)
-			})
+			require.NoError(t, ncn.Reboot(t.Context(), s.worker))
+			require.NotEmpty(t, s.Calls())
 		})
-	}
+	})
+
+	t.Run("CSM 1.7 has no other server", func(t *testing.T) {
+		onISCSISite(t, fakes.Layout{Release: fakes.CSM17, Workers: 4}, func(t *testing.T, s *iscsiSite) {
+			s.removeLabel("ncn-w001", "ncn-w003", "ncn-w004")
+
+			require.ErrorIs(t, ncn.Reboot(t.Context(), s.worker), lifecycle.Precondition)
+			require.Empty(t, s.Calls())
+		})
+	})
 }
 
 func TestISCSISessionsAreRenewedInTime(t *testing.T) {
-	for name, testFails := range map[string]bool{"healthy": false, "a test of the worker fails": true} {
+	tests := map[string]struct {
+		failingTest string
+		want        lifecycle.State
+	}{
+		"healthy":                    {want: lifecycle.StateDone},
+		"a test of the worker fails": {failingTest: "clock-skew", want: lifecycle.StateFailed},
+	}
+
+	for name, tt := range tests {
 		for _, release := range []fakes.Release{fakes.CSM16, fakes.CSM17} {
 			t.Run(name+"/"+string(release), func(t *testing.T) {
 				onISCSISite(t, fakes.Layout{Release: release}, func(t *testing.T, s *iscsiSite) {
@@ -133,13 +148,13 @@ func TestISCSISessionsAreRenewedInTime(t *testing.T) {
 						}
 						return nil
 					}, nil)
-					if testFails {
-						s.FailGossTest("ncn-w002", "clock-skew")
+					if tt.failingTest != "" {
+						s.FailGossTest("ncn-w002", tt.failingTest)
 					}
 
 					err := ncn.Rebuild(t.Context(), s.worker, ncn.Worker, ncn.Waive("validate-before", "test"))
 
-					require.Equal(t, testFails, err != nil, err)
+					require.Equal(t, tt.want, lifecycle.StateOf(err), "%v", err)
 					require.Equal(t, []bool{false, true}, wasUp, "log out while it is off, log in once it is up")
 					s.requireAllLoggedIn()
 				})
@@ -242,7 +257,7 @@ func TestClientsOfADeadWorkerAreLoggedOut(t *testing.T) {
 				}
 				require.NoError(t, ncn.Backup(t.Context(), s.worker, ncn.Worker))
 				s.cutPower("ncn-w002")
-				time.Sleep(time.Hour)
+				time.Sleep(time.Hour) // until the cluster has noticed
 
 				require.NoError(t, ncn.Rebuild(t.Context(), s.worker, ncn.Worker, ncn.Unreachable()))
 
@@ -470,7 +485,7 @@ func TestSessionsAreRenewedAfterAnInstallationWithoutLogout(t *testing.T) {
 
 			s.OnCall(nil, nil)
 			s.Machine("ncn-w002").Reboot()
-			time.Sleep(2 * time.Hour)
+			time.Sleep(2 * time.Hour) // until the armed node has reinstalled itself
 
 			s.site.Journal = s.Journal().Process("second")
 			require.Error(t, s.jobs().Execute(t.Context(), "job-1"))
@@ -489,7 +504,7 @@ func TestSessionsAreRenewedAfterAnInstallationWithoutLogout(t *testing.T) {
 			run(ncn.PreRebuild, ncn.Backup, ncn.Drain, ncn.Wipe)
 			s.Machine("ncn-w002").PutNetworkFirst()
 			s.Machine("ncn-w002").Reboot()
-			time.Sleep(2 * time.Hour)
+			time.Sleep(2 * time.Hour) // until the armed node has reinstalled itself
 			run(ncn.Restore, ncn.PostRebuild, ncn.PostRebuildKube)
 		},
 	}

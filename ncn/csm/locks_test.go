@@ -253,15 +253,11 @@ func TestOwnReservations(t *testing.T) {
 			kind: lifecycle.Unavailable,
 		},
 		{
-			name: "HSM fails",
-			bmc:  lockedAndReserved,
-			node: free,
-			keys: ownKey,
-			check: cannedResponse{
-				500,
-				"text/plain",
-				"the key " + deputyKey,
-			},
+			name:      "HSM fails",
+			bmc:       lockedAndReserved,
+			node:      free,
+			keys:      ownKey,
+			check:     cannedResponse{500, "text/plain", "the key " + deputyKey},
 			kind:      lifecycle.Unavailable,
 			requested: true,
 		},
@@ -302,8 +298,11 @@ func TestOwnReservations(t *testing.T) {
 					require.NotContains(t, err.Error(), "canary")
 					return
 				}
-				require.Equal(t, tt.ours, cmp.Equal(own, lock), "%+v", lock)
-				require.Equal(t, tt.ours, lock.OwnReservation)
+				if tt.ours {
+					require.Empty(t, cmp.Diff(own, lock))
+				} else {
+					require.False(t, lock.OwnReservation)
+				}
 			})
 		})
 	}

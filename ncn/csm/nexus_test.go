@@ -90,7 +90,7 @@ func TestOnlyWorkersThatCanTakeNexusPull(t *testing.T) {
 	turnOff := func(f *workerFixture) {
 		bmc := power.BMC{Host: f.Machine("ncn-w002").BMC()}
 		require.NoError(f.t, f.Power().Do(fakes.AllowUnsafe(f.t.Context()), bmc, power.ActionOff))
-		time.Sleep(2 * time.Minute)
+		time.Sleep(2 * time.Minute) // until the Node is NotReady
 	}
 	tests := map[string]struct {
 		workers int
@@ -156,7 +156,7 @@ func TestPullsAreBounded(t *testing.T) {
 				hangs.Do(func() { <-ctx.Done() })
 				return ctx.Err()
 			}
-			time.Sleep(time.Minute)
+			time.Sleep(time.Minute) // the duration of a pull
 			return nil
 		}
 
@@ -209,7 +209,7 @@ func TestWorkerPullsOncePerJob(t *testing.T) {
 		bmc := power.BMC{Host: f.Machine("ncn-w002").BMC()}
 		for _, action := range []power.Action{power.ActionOff, power.ActionOn} {
 			require.NoError(t, f.Power().Do(fakes.AllowUnsafe(t.Context()), bmc, action))
-			time.Sleep(20 * time.Minute)
+			time.Sleep(20 * time.Minute) // until the shutdown or boot has finished
 		}
 		require.Equal(t, []string{"ncn-w002"}, pull(), "after a boot")
 

@@ -68,16 +68,16 @@ type lateReporter struct {
 }
 
 func (r *lateReporter) Component(ctx context.Context, xname string) (csm.Component, error) {
-	now, err := r.Configuration.Component(ctx, xname)
+	current, err := r.Configuration.Component(ctx, xname)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	switch {
 	case r.machine.Generation() == 1:
-		r.last = now
+		r.last = current
 	case r.report.IsZero():
 		r.report = time.Now().Add(time.Hour)
 	case time.Now().After(r.report):
-		return now, err
+		return current, err
 	}
 	return r.last, err
 }

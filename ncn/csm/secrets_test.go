@@ -374,7 +374,7 @@ func TestVaultRotation(t *testing.T) {
 		require.Equal(t, "two", password())
 		require.Equal(t, 1, v.logins)
 
-		time.Sleep(270*time.Second - time.Millisecond)
+		time.Sleep(270*time.Second - time.Millisecond) // a token is replaced 30 seconds before it expires
 		require.Equal(t, "two", password())
 		require.Equal(t, 1, v.logins)
 		time.Sleep(time.Millisecond)
@@ -390,14 +390,20 @@ func TestVaultRotation(t *testing.T) {
 		require.ErrorIs(t, err, lifecycle.Denied)
 		require.Equal(t, 4, v.logins, "one more login, not many")
 
-		for _, lease := range []string{"0", "-7", "10", `"x"`, "1e99", "9223372036854775807"} {
+		// A lease may be any number, but not a string.
+		v.lease = `"x"`
+		_, err = login.Token(t.Context(), forceFresh)
+		require.Error(t, err)
+		require.Equal(t, 5, v.logins)
+		for _, lease := range []string{"0", "-7", "10", "1e99", "9223372036854775807"} {
 			v.lease = lease
 			before := v.logins
 			_, err := login.Token(t.Context(), forceFresh)
-			require.Equal(t, lease == `"x"`, err != nil, "%s: %v", lease, err)
+			require.NoError(t, err, lease)
 			require.Greater(t, v.logins, before)
 		}
 
+		// The last of those leases counts as one day.
 		before := v.logins
 		time.Sleep(24*time.Hour - 31*time.Second)
 		_, err = login.Token(t.Context(), allowCached)
@@ -425,12 +431,13 @@ func FuzzVault(f *testing.F) {
 		cred, err := csm.NewVault(csm.VaultConfig{
 			URL: "http://vault.test", HTTP: hc, Tokens: staticTokenSource("t"),
 		}).Credential(t.Context(), bmcName)
-		require.Equal(t, err == nil, cred.Username != "" && !cred.Password.IsZero())
+		isComplete := cred.Username != "" && !cred.Password.IsZero()
+		require.Equal(t, err == nil, isComplete, "the result is either a credential or an error: %v", err)
 
 		token, err := csm.NewVaultLogin(csm.VaultLoginConfig{
 			URL: "http://vault.test", HTTP: hc, Role: "r", JWT: staticTokenSource("j"),
 		}).Token(t.Context(), allowCached)
-		require.Equal(t, err == nil, !token.IsZero())
+		require.Equal(t, err == nil, !token.IsZero(), "the result is either a token or an error: %v", err)
 	})
 }
 
@@ -505,7 +512,7 @@ func TestCache(t *testing.T) {
 
 		require.Equal(t, "one", password("a"))
 		store["a"] = newCredential("u", "two")
-		time.Sleep(time.Minute - time.Millisecond)
+		time.Sleep(time.Minute - time.Millisecond) // just before the entry expires
 		require.Equal(t, "one", password("a"))
 		require.Equal(t, "b", password("b"))
 		require.Equal(t, 2, source.n)
