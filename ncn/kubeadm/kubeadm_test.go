@@ -194,7 +194,11 @@ func TestOwnerMayDieAfterEachCommand(t *testing.T) {
 
 		err := execute(ctx, step)
 		hasDied = count >= last
-		require.Equal(t, hasDied, err != nil, err)
+		if hasDied {
+			require.Error(t, err, last)
+		} else {
+			require.NoError(t, err)
+		}
 		die()
 
 		l.intercept = nil
@@ -272,12 +276,12 @@ func TestSystemThatMayServeIsLeftAlone(t *testing.T) {
 	}
 
 	tests := map[string]struct {
-		boot    string
-		succeed bool
+		boot string
+		want error // Canceled means that the step was still waiting after ten commands
 	}{
-		"it has registered":           {boot: string(boot), succeed: true},
-		"its Node shows another boot": {boot: "old-boot"},
-		"it has etcd, and no Node":    {},
+		"it has registered":           {boot: string(boot)},
+		"its Node shows another boot": {boot: "old-boot", want: lifecycle.Canceled},
+		"it has etcd, and no Node":    {want: lifecycle.Internal}, // the join script refuses
 	}
 
 	for name, tt := range tests {
@@ -299,7 +303,7 @@ func TestSystemThatMayServeIsLeftAlone(t *testing.T) {
 
 			err := execute(t.Context(), step)
 
-			require.Equal(t, tt.succeed, err == nil, err)
+			require.ErrorIs(t, err, tt.want)
 			require.Zero(t, l.countJoins())
 			require.Equal(t, "old", l.read("n/etc/kubernetes/kubelet.conf"))
 			require.NotEmpty(t, l.read("n/etc/kubernetes/manifests/etcd.yaml"))

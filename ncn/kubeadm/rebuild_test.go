@@ -42,7 +42,7 @@ func newKubeadmSite(t *testing.T) (*fakes.Cluster, *ncn.Site, *tappedRunner) {
 	site := cluster.Site()
 	runner := &tappedRunner{Runner: site.Exec}
 	site.Exec = runner
-	time.Sleep(time.Hour)
+	time.Sleep(time.Hour) // until the cluster has settled
 	return cluster, site, runner
 }
 
