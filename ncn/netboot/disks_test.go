@@ -96,8 +96,13 @@ func TestSelectDevices(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			got, err := selectDevices(tt.terms, tt.uuid, tt.seen)
 
+			if tt.want == "" {
+				require.Error(t, err)
+				require.Empty(t, got)
+				return
+			}
+			require.NoError(t, err)
 			require.Equal(t, tt.want, strings.Join(got, " "))
-			require.Equal(t, tt.want == "", err != nil, "error: %v", err)
 		})
 	}
 }

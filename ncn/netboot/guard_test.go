@@ -460,25 +460,35 @@ func TestGuardNeedsNoToolsForKeptDisksOrOtherFirmware(t *testing.T) {
 
 func TestGuardKeepsOnlyCertificatesOfItsOwnKeys(t *testing.T) {
 	const certificate = "target/etc/ssh/ssh_host_ed25519_key-cert.pub"
-	for name, want := range map[string]string{"new key is not signed": "", "new key is signed": "of the new key"} {
-		t.Run(name, func(t *testing.T) {
-			withMachine(t, plainDisks, func(m *machine) {
-				m.wantPlainDisksErased()
-				m.writeFile(certificate, "of the image's key")
-				if want != "" {
-					_, _, err := m.runGuard("keys", "target")
-					require.NoError(t, err)
-					m.writeFile(certificate, want)
-				}
 
-				_, log, err := m.runGuard("done", "target")
+	t.Run("new key is not signed", func(t *testing.T) {
+		withMachine(t, plainDisks, func(m *machine) {
+			m.wantPlainDisksErased()
+			m.writeFile(certificate, "of the image's key")
 
-				require.NoError(t, err)
-				require.Equal(t, want, m.readFile(certificate))
-				require.Equal(t, want == "", strings.HasPrefix(log[0], "ssh-keygen"), "keys are generated only once")
-			})
+			_, log, err := m.runGuard("done", "target")
+
+			require.NoError(t, err)
+			require.Empty(t, m.readFile(certificate))
+			require.Regexp(t, "^ssh-keygen", log[0])
 		})
-	}
+	})
+
+	t.Run("new key is signed", func(t *testing.T) {
+		withMachine(t, plainDisks, func(m *machine) {
+			m.wantPlainDisksErased()
+			m.writeFile(certificate, "of the image's key")
+			_, _, err := m.runGuard("keys", "target")
+			require.NoError(t, err)
+			m.writeFile(certificate, "of the new key")
+
+			_, log, err := m.runGuard("done", "target")
+
+			require.NoError(t, err)
+			require.Equal(t, "of the new key", m.readFile(certificate))
+			require.NotRegexp(t, "^ssh-keygen", log[0], "keys are generated only once")
+		})
+	})
 }
 
 func TestGuardSetsSELinuxLabels(t *testing.T) {

@@ -199,7 +199,11 @@ func (s *site) wantStage(want ncn.InstallStage) ncn.InstallStatus {
 	status, err := s.Status(s.t.Context(), lifecycle.Node{Name: "n1"})
 	require.NoError(s.t, err)
 	require.Equal(s.t, want, status.Stage, "%+v", status)
-	require.Equal(s.t, want == ncn.InstallArmed || want == ncn.InstallAsking, status.Next.Armed)
+	if want == ncn.InstallArmed || want == ncn.InstallAsking {
+		require.True(s.t, status.Next.Armed, "the node is armed in stage %q", want)
+	} else {
+		require.False(s.t, status.Next.Armed, "the node is disarmed in stage %q", want)
+	}
 	return status
 }
 

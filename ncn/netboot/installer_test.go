@@ -284,7 +284,7 @@ func (s *site) resume(o ncn.InstallOrder, step func(context.Context)) error {
 }
 
 func TestAdmissionOfADeadOwnerLapses(t *testing.T) {
-	for name, isResumed := range map[string]bool{"later": false, "resumed at once": true} {
+	for name, waitForExpiry := range map[string]bool{"resumed later": true, "resumed at once": false} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s, o := newSite(t), newOrder("r1")
@@ -295,7 +295,7 @@ func TestAdmissionOfADeadOwnerLapses(t *testing.T) {
 				})
 
 				other := s.otherController()
-				if !isResumed {
+				if waitForExpiry {
 					time.Sleep(admissionLifetime)
 					other.wantStatus(http.StatusServiceUnavailable, "/boot/begin", identity+rightMachine)
 				}

@@ -105,12 +105,14 @@ func TestKickstartLaysOutThePlannedDisks(t *testing.T) {
 	const root = "raid / --device=root --fstype=xfs --level=1 raid.root.sdb raid.root.nvme0n1\n"
 	tests := map[string]struct {
 		mirror int
+		isUEFI bool
 		want   []string
 	}{
 		"plain": {mirror: 0, want: []string{"--only-use=sdb\n"}},
 		"BIOS":  {mirror: 2, want: []string{"--only-use=sdb,nvme0n1\n", root, "biosboot --size=1 --ondisk=nvme0n1\n"}},
 		"UEFI": {
 			mirror: 2,
+			isUEFI: true,
 			want:   []string{"--boot-drive=sdb ", root, "=efi --level=1 raid.efi.sdb raid.efi.nvme0n1\n"},
 		},
 	}
@@ -119,7 +121,7 @@ func TestKickstartLaysOutThePlannedDisks(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			withOrder(t, newMirrorOrder(tt.mirror), mirrorDisks, func(m *machine) {
 				m.addMirrorTools()
-				if name == "UEFI" {
+				if tt.isUEFI {
 					m.writeFile(efiVariable("BootOrder"), encodeBootOrder([]uint16{networkEntry}))
 				}
 
