@@ -48,10 +48,11 @@ func TestHostKeys(t *testing.T) {
 	const unknown, badCert = "the host is unknown", "certificate is not accepted"
 	type keys = []ssh.Signer
 	tests := map[string]struct {
-		server  keys
-		known   string
-		cas     []ssh.PublicKey
-		wantErr string // empty if the host is accepted
+		server        keys
+		known         string
+		cas           []ssh.PublicKey
+		wantErr       string // empty if the host is accepted
+		wantCertified bool
 	}{
 		"known":          {server: keys{host}, known: line("<addr>", host)},
 		"known by name":  {server: keys{host}, known: line("<name>", host)},
@@ -85,14 +86,23 @@ func TestHostKeys(t *testing.T) {
 			wantErr: unknown,
 		},
 
-		// Only the cases whose names begin with "certificate" must report a certified host.
-		"certificate, CA in file": {server: keys{cert}, known: line("@cert-authority <name>", ca)},
-		"certificate, CA given":   {server: keys{cert}, cas: ourCA},
-		"certificate of an IP":    {server: keys{signHostCertificate(t, host, ca, "127.0.0.1")}, cas: ourCA},
-		"certificate and key":     {server: keys{cert, rsa}, known: line("<addr>", rsa), cas: ourCA},
+		"certificate, CA in file": {server: keys{cert}, known: line("@cert-authority <name>", ca), wantCertified: true},
+		"certificate, CA given":   {server: keys{cert}, cas: ourCA, wantCertified: true},
+		"certificate and key": {
+			server:        keys{cert, rsa},
+			known:         line("<addr>", rsa),
+			cas:           ourCA,
+			wantCertified: true,
+		},
+		"certificate of an IP": {
+			server:        keys{signHostCertificate(t, host, ca, "127.0.0.1")},
+			cas:           ourCA,
+			wantCertified: true,
+		},
 		"certificate, wildcards": {
-			server: keys{signHostCertificate(t, host, ca, "ncn-w*")},
-			known:  line("@cert-authority *", ca),
+			server:        keys{signHostCertificate(t, host, ca, "ncn-w*")},
+			known:         line("@cert-authority *", ca),
+			wantCertified: true,
 		},
 
 		"another's certificate": {
@@ -155,7 +165,7 @@ func TestHostKeys(t *testing.T) {
 
 			result, err := r.Run(contextWithDeadline(t), s.asNode(), newCommand("x"))
 
-			require.Equal(t, strings.HasPrefix(name, "certificate"), result.HostCertified)
+			require.Equal(t, tt.wantCertified, result.HostCertified)
 			if tt.wantErr == "" {
 				require.NoError(t, err)
 			} else {
@@ -177,8 +187,9 @@ func TestHostKeys(t *testing.T) {
 				require.Contains(t, []string{authorizedKeyLine(host), authorizedKeyLine(rsa)}, probed.HostKey+"\n")
 				require.Equal(t, result.HostCertified, probed.HostCertified)
 			}
+
 			_, again := r.Run(contextWithDeadline(t), s.asNode(), newCommand("x"))
-			require.Equal(t, err == nil, again == nil, "AcceptUnknownHost makes no host known")
+			require.Equal(t, lifecycle.KindOf(err), lifecycle.KindOf(again), "AcceptUnknownHost makes no host known")
 			require.NoError(t, r.Close())
 		})
 	}

@@ -107,7 +107,9 @@ func FuzzReplaceHost(f *testing.F) {
 			require.Error(t, checkAfter(name, anywhere, old))
 		}
 		for _, name := range []string{"ncn-w002:22", "ncn-w001:2222", "w1.nmn:22"} {
-			require.Equal(t, checkBefore(name, anywhere, old) == nil, checkAfter(name, anywhere, old) == nil, name)
+			wasKnown := checkBefore(name, anywhere, old) == nil
+			isKnown := checkAfter(name, anywhere, old) == nil
+			require.Equal(t, wasKnown, isKnown, name)
 			require.Error(t, checkAfter(name, anywhere, kept))
 		}
 	})

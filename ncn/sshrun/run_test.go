@@ -631,7 +631,7 @@ func TestALivePeerMayTakeItsTime(t *testing.T) {
 func TestTheContextEndsACommand(t *testing.T) {
 	server := &testServer{session: func(_ ssh.Channel, script string, ctl *sessionControl) {
 		if script == "x" {
-			time.Sleep(10*time.Minute + time.Second)
+			time.Sleep(10*time.Minute + time.Second) // a slow command
 		}
 		ctl.sendExitStatus(0)
 	}}
