@@ -104,28 +104,25 @@ func TestReaderAppliesADecisionToOneInstallation(t *testing.T) {
 		keepsChoice, destroysOSDs bool
 		want                      error
 	}{
-		{name: "unused", changes: with{granted}, keepsChoice: true, destroysOSDs: true, want: nil},
+		{name: "unused", changes: with{granted}, keepsChoice: true, destroysOSDs: true},
 		{
 			name:         "erased, and still has its files",
 			changes:      with{erased},
 			keepsChoice:  true,
 			destroysOSDs: true,
-			want:         nil,
 		},
-		{name: "erased", changes: with{erased, needsRestore}, destroysOSDs: true, want: nil},
+		{name: "erased", changes: with{erased, needsRestore}, destroysOSDs: true},
 		{
 			name:         "unused, without files",
 			changes:      with{granted, needsRestore},
 			keepsChoice:  true,
 			destroysOSDs: true,
-			want:         nil,
 		},
 		{
 			name:         "files chosen after the erase",
 			changes:      with{erased, needsRestore, choseLater},
 			keepsChoice:  true,
 			destroysOSDs: true,
-			want:         nil,
 		},
 		{
 			name:         "erased by another job",
@@ -139,20 +136,18 @@ func TestReaderAppliesADecisionToOneInstallation(t *testing.T) {
 			changes:      with{erased, needsRestore, forOp(OpWipe)},
 			keepsChoice:  true,
 			destroysOSDs: true,
-			want:         nil,
 		},
-		{name: "installed", changes: with{spent}, want: nil},
-		{name: "installed under an earlier permit", changes: with{spent, grantedAgain}, want: nil},
-		{name: "files chosen after the installation", changes: with{spent, choseLater}, keepsChoice: true, want: nil},
+		{name: "installed", changes: with{spent}},
+		{name: "installed under an earlier permit", changes: with{spent, grantedAgain}},
+		{name: "files chosen after the installation", changes: with{spent, choseLater}, keepsChoice: true},
 		{
 			name:         "OSDs given up after the installation",
 			changes:      with{spent, gaveUpLater},
 			destroysOSDs: true,
-			want:         nil,
 		},
-		{name: "installed, and to be finished", changes: with{spent, onlyFinishes}, destroysOSDs: true, want: nil},
-		{name: "installed, without files", changes: with{spent, needsRestore}, destroysOSDs: true, want: nil},
-		{name: "installed, and unreachable", changes: with{spent, needsRestore, unreachable}, want: nil},
+		{name: "installed, and to be finished", changes: with{spent, onlyFinishes}, destroysOSDs: true},
+		{name: "installed, without files", changes: with{spent, needsRestore}, destroysOSDs: true},
+		{name: "installed, and unreachable", changes: with{spent, needsRestore, unreachable}},
 		{
 			name:         "installed outside a job",
 			changes:      with{spent, withoutJobs, gaveUpLater},
@@ -165,16 +160,14 @@ func TestReaderAppliesADecisionToOneInstallation(t *testing.T) {
 			changes:      with{granted, byOtherJob},
 			keepsChoice:  true,
 			destroysOSDs: true,
-			want:         nil,
 		},
 		{name: "another job has installed", changes: with{spent, byOtherJob}, keepsChoice: true, want: refused},
 		{
 			name:        "files chosen after another job",
 			changes:     with{spent, byOtherJob, choseLater},
 			keepsChoice: true,
-			want:        nil,
 		},
-		{name: "no files chosen", changes: with{spent, byOtherJob, backupChosen("")}, want: nil},
+		{name: "no files chosen", changes: with{spent, byOtherJob, backupChosen("")}},
 	}
 
 	for _, tt := range tests {
@@ -289,12 +282,12 @@ func TestReaderAppliesAChoiceOfCurrentFilesUntilTheyAreErased(t *testing.T) {
 	chosenAt := func(serial int) func(*fixture) { return func(f *fixture) { f.member.SerialAtChoice = serial } }
 	tests := map[string]struct {
 		changes with
-		holds   bool
+		want    string // empty if the choice has expired
 	}{
-		"nothing erased":         {changes: with{granted, chosenAt(1)}, holds: true},
-		"chosen before the wipe": {changes: with{erased, chosenAt(1)}},
-		"chosen after the wipe":  {changes: with{erased, chosenAt(2)}, holds: true},
-		"chosen for a restore":   {changes: with{erased, chosenAt(1), forOp(OpRestore)}, holds: true},
+		"nothing erased":         {changes: with{granted, chosenAt(1)}, want: CurrentFiles},
+		"chosen before the wipe": {changes: with{erased, chosenAt(1)}, want: ""},
+		"chosen after the wipe":  {changes: with{erased, chosenAt(2)}, want: CurrentFiles},
+		"chosen for a restore":   {changes: with{erased, chosenAt(1), forOp(OpRestore)}, want: CurrentFiles},
 	}
 
 	for name, tt := range tests {
@@ -303,7 +296,7 @@ func TestReaderAppliesAChoiceOfCurrentFilesUntilTheyAreErased(t *testing.T) {
 			f.facts.Permits = &permit.Facts{Serial: f.permit.Serial}
 
 			require.NoError(t, f.readConsent(t.Context()))
-			require.Equal(t, tt.holds, f.spec.consent().Backup == CurrentFiles)
+			require.Equal(t, tt.want, f.spec.consent().Backup)
 		})
 	}
 }

@@ -63,14 +63,21 @@ func TestOnlyANodeThatIsVerifiedDownBypassesTheLimit(t *testing.T) {
 		},
 	}
 
+	bypasses := map[nodeHealth]struct{ idleLock, runningJob, lockTable bool }{
+		nodeInService: {},
+		nodeDegraded:  {idleLock: true},
+		nodeDown:      {idleLock: true, runningJob: true, lockTable: true},
+	}
+
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			f := newReadyFixture(tt.changes, with{lockFor("w2")})
-			require.Equal(t, tt.want != nodeInService, f.isGrantedCapacity(t), "beside an idle lock")
-
+			want := bypasses[tt.want]
+			idle := newReadyFixture(tt.changes, with{lockFor("w2")})
 			busy := newReadyFixture(tt.changes, with{disruptionGrantFor("w2"), forOp(OpReboot)})
-			require.Equal(t, tt.want == nodeDown, busy.isGrantedCapacity(t), "beside a running job")
-			require.Equal(t, tt.want == nodeDown, f.newRequester().worksWithoutLock(t.Context(), disruption.Capacity))
+
+			require.Equal(t, want.idleLock, idle.isGrantedCapacity(t), "while w2 has a lock without an owner")
+			require.Equal(t, want.runningJob, busy.isGrantedCapacity(t), "while a job is disrupting w2")
+			require.Equal(t, want.lockTable, idle.newRequester().worksWithoutLock(t.Context(), disruption.Capacity))
 		})
 	}
 }
@@ -129,16 +136,24 @@ func TestRecoveredNodeNeedsCapacityAtTheNextPoll(t *testing.T) {
 }
 
 func TestReservationDoesNotWaitForAnAbandonedDisruption(t *testing.T) {
-	for end, waits := range map[disruption.End]bool{
-		"": true, disruption.HandedOver: true, disruption.Failed: false, disruption.Skipped: false,
-	} {
-		t.Run("end="+string(end), func(t *testing.T) {
+	tests := map[string]struct {
+		end       disruption.End
+		firstPoll require.ErrorAssertionFunc
+	}{
+		"not ended":   {end: "", firstPoll: require.NoError},
+		"handed over": {end: disruption.HandedOver, firstPoll: require.NoError},
+		"failed":      {end: disruption.Failed, firstPoll: require.Error},
+		"skipped":     {end: disruption.Skipped, firstPoll: require.Error},
+	}
+
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				req := newFixture().newRequester()
-				stuck := disruption.Verdict{Stuck: []disruption.Lock{{End: end}}}
-				require.Equal(t, waits, req.trackWait(stuck) == nil, end)
+				stuck := disruption.Verdict{Stuck: []disruption.Lock{{End: tt.end}}}
+				tt.firstPoll(t, req.trackWait(stuck))
 
-				time.Sleep(time.Hour)
+				time.Sleep(time.Hour) // longer than the wait for a new owner
 				require.ErrorAs(t, req.trackWait(stuck), new(*DisruptionLimitError))
 				require.NoError(t, req.trackWait(disruption.Verdict{Reason: "an owner has taken over"}))
 			})

@@ -121,11 +121,11 @@ func TestProbeTellsADeadNodeFromAnUnreachableOne(t *testing.T) {
 
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			now := newReadyFixture(tt.changes).probeState(t.Context())
+			state := newReadyFixture(tt.changes).probeState(t.Context())
 
-			require.Equal(t, tt.reach, now.Reachability)
-			require.Equal(t, tt.serves, now.mayBeInService())
-			require.Equal(t, tt.seemsAlive, now.seemsAlive())
+			require.Equal(t, tt.reach, state.Reachability)
+			require.Equal(t, tt.serves, state.mayBeInService())
+			require.Equal(t, tt.seemsAlive, state.seemsAlive())
 		})
 	}
 }
