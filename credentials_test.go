@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/test/errtest"
 )
 
 // replaceFile replaces a file atomically, as a tool that rotates secrets would.
@@ -87,7 +88,7 @@ func TestCredentialsFile(t *testing.T) {
 
 			_, err := file.Credential(t.Context(), "a")
 
-			require.Equal(t, lifecycle.Invalid, lifecycle.KindOf(err))
+			errtest.RequireKind(t, lifecycle.Invalid, err)
 			message := strings.ReplaceAll(err.Error(), path, "") // the path has random digits
 			require.NotContains(t, message, "canary")
 			require.NotContains(t, message, "7777")

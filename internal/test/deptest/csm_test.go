@@ -49,18 +49,30 @@ func TestNCNNamesNoPartOfCSM(t *testing.T) {
 func TestPartsOfCSMAreFoundInCodeOnly(t *testing.T) {
 	tests := []struct {
 		name, ext, text string
-		wantFound       int
+		want            []string
 	}{
-		{"import", ".go", `import "example.com/bss"`, 1},
-		{"identifiers", ".go", `var viaBSS, cfsIdle, readCPSPods, IMS, pullNexus, parseGoss int`, 6},
-		{"strings", ".go", `f("metal.no-wipe=1", "etc/cray/xname", "ncn-m001", "http://ims/")`, 4},
-		{"similar words and a comment", ".go", `var claims, trimSpace, gossip, bareMetal int // BSS`, 0},
-		{"shell code after a quoted hash", ".sh", `echo "$#" '# ' /etc/cray/xname`, 1},
-		{"shell comments", ".sh", "# BSS\ntrue # CFS", 0},
+		{name: "import", ext: ".go", text: `import "example.com/bss"`, want: []string{`"example.com/bss"`}},
+		{
+			name: "identifiers", ext: ".go",
+			text: `var viaBSS, cfsIdle, readCPSPods, IMS, pullNexus, parseGoss int`,
+			want: []string{"viaBSS", "cfsIdle", "readCPSPods", "IMS", "pullNexus", "parseGoss"},
+		},
+		{
+			name: "strings", ext: ".go",
+			text: `f("metal.no-wipe=1", "etc/cray/xname", "ncn-m001", "http://ims/")`,
+			want: []string{`"metal.no-wipe=1"`, `"etc/cray/xname"`, `"ncn-m001"`, `"http://ims/"`},
+		},
+		{name: "similar words and a comment", ext: ".go", text: `var claims, trimSpace, gossip, bareMetal int // BSS`},
+		{
+			name: "shell code after a quoted hash", ext: ".sh",
+			text: `echo "$#" '# ' /etc/cray/xname`,
+			want: []string{`echo "$#" '# ' /etc/cray/xname`},
+		},
+		{name: "shell comments", ext: ".sh", text: "# BSS\ntrue # CFS"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			require.Len(t, findPartsOfCSM(t, tt.ext, tt.text), tt.wantFound)
+			require.ElementsMatch(t, tt.want, findPartsOfCSM(t, tt.ext, tt.text))
 		})
 	}
 }
@@ -76,9 +88,11 @@ var (
 // findPartsOfCSM returns the tokens of Go code, or the lines of a script, that name a part of CSM.
 func findPartsOfCSM(t *testing.T, ext, text string) (found []string) {
 	t.Helper()
-	pieces := goTokens(text)
+	var pieces []string
 	if ext == ".sh" {
 		pieces = scriptLines(t, text)
+	} else {
+		pieces = goTokens(text)
 	}
 
 	slices.Sort(pieces)

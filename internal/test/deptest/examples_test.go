@@ -108,8 +108,11 @@ func TestExamplesCanBePastedIntoAnotherModule(t *testing.T) {
 	for _, p := range listPublicPackages(t) {
 		for _, e := range p.examples {
 			name := p.dir + ".Example" + e.Name
-			assert.Equal(t, examplesWithoutOutput[name] == "", e.Output != "",
-				"%s needs either an Output comment or a row in examplesWithoutOutput", name)
+			if examplesWithoutOutput[name] == "" {
+				assert.NotEmpty(t, e.Output, "%s needs an Output comment, or a row in examplesWithoutOutput", name)
+			} else {
+				assert.Empty(t, e.Output, "remove %s from examplesWithoutOutput", name)
+			}
 			if e.Play == nil {
 				t.Errorf("%s is not self-contained: use a _test package, and nothing from another file", name)
 				continue

@@ -40,7 +40,8 @@ func listPackages(t *testing.T) map[string]deptest.Package {
 	all := map[string]deptest.Package{}
 	for _, p := range list {
 		name := relativePath(p.ImportPath)
-		if name == "internal/test/rig" || name == "internal/test/level" || deptest.IsUnder(name, "ncn/tests") {
+		isHelper := name == "internal/test/rig" || name == "internal/test/level" || name == "internal/test/errtest"
+		if isHelper || deptest.IsUnder(name, "ncn/tests") {
 			continue // test code; TestAllowedImports fails if other code imports it
 		}
 		all[name] = p
