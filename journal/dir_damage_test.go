@@ -47,7 +47,7 @@ func TestDirTornTail(t *testing.T) {
 		epoch++
 		require.Equal(t, epoch, lease.Epoch, name)
 		require.NoError(t, j.Append(t.Context(), lease, newIntentRecord("again")), name)
-		require.Equal(t, []string{"", "again"}, recordedSteps(t, j), name)
+		require.Equal(t, []string{planRecord, "again"}, recordedSteps(t, j), name)
 		require.NoError(t, j.Release(t.Context(), lease))
 	}
 }

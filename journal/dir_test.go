@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"context"
 	"encoding/json"
-	"errors"
 	"flag"
 	"fmt"
 	"io"
@@ -107,19 +106,30 @@ func TestDirDiskFull(t *testing.T) {
 	before := readTestFile(t, dir, "runs/r1.jsonl")
 	size := wipeLineLength(t)
 
-	// A nil error stands for a short write.
-	for _, writeErr := range []error{syscall.ENOSPC, syscall.EDQUOT, syscall.EIO, nil} {
-		for k := range size {
-			disk.faults = faultConfig{write: writeErr, freeBytes: new(k)}
-			err := j.Append(t.Context(), lease, newIntentRecord("wipe"))
+	tests := map[string]struct {
+		writeErr       error
+		wantsFreeSpace bool // the error advises freeing space
+	}{
+		"no space":       {writeErr: syscall.ENOSPC, wantsFreeSpace: true},
+		"quota exceeded": {writeErr: syscall.EDQUOT, wantsFreeSpace: true},
+		"short write":    {writeErr: nil, wantsFreeSpace: true},
+		"I/O error":      {writeErr: syscall.EIO},
+	}
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			for free := range size {
+				disk.faults = faultConfig{write: tt.writeErr, freeBytes: new(free)}
 
-			require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err), "%v after %d bytes: %v", writeErr, k, err)
-			require.ErrorContains(t, err, "the step was not started: ")
-			if !errors.Is(writeErr, syscall.EIO) {
-				require.ErrorContains(t, err, "free space in "+dir+" and resume")
+				err := j.Append(t.Context(), lease, newIntentRecord("wipe"))
+
+				require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err), "after %d bytes: %v", free, err)
+				require.ErrorContains(t, err, "the step was not started: ")
+				if tt.wantsFreeSpace {
+					require.ErrorContains(t, err, "free space in "+dir+" and resume")
+				}
+				require.Equal(t, before, readTestFile(t, dir, "runs/r1.jsonl"))
 			}
-			require.Equal(t, before, readTestFile(t, dir, "runs/r1.jsonl"))
-		}
+		})
 	}
 
 	disk.faults = faultConfig{freeBytes: new(size)}
@@ -128,7 +138,7 @@ func TestDirDiskFull(t *testing.T) {
 	disk.faults = faultConfig{write: syscall.ENOSPC, freeBytes: new(3)}
 	result := journal.Record{Type: journal.RecordResult, Step: "wipe"}
 	require.ErrorContains(t, j.Append(t.Context(), lease, result), "the result record was not written")
-	require.Equal(t, []string{"", "wipe"}, recordedSteps(t, j))
+	require.Equal(t, []string{planRecord, "wipe"}, recordedSteps(t, j))
 }
 
 // When a record may or may not be on the disk, every later Append of the lease fails.
@@ -163,7 +173,7 @@ func TestDirAppendFailsAfterUnknownWrite(t *testing.T) {
 			lease, err = j.Acquire(t.Context(), host, "r1", owner)
 			require.NoError(t, err)
 			require.NoError(t, j.Append(t.Context(), lease, newIntentRecord("boot")))
-			require.Equal(t, []string{"", "boot"}, recordedSteps(t, j))
+			require.Equal(t, []string{planRecord, "boot"}, recordedSteps(t, j))
 		})
 	}
 }
@@ -178,16 +188,11 @@ func TestDirSyncs(t *testing.T) {
 	require.NoError(t, j.Append(t.Context(), lease, newIntentRecord("wipe")))
 	require.NoError(t, j.Signal(t.Context(), "r1", journal.Request{Action: "cancel"}))
 	require.Empty(t, disk.unsyncedFiles())
-	tests := []string{
-		filepath.Dir(dir), dir, filepath.Join(dir, "runs"), filepath.Join(dir, "runs", "r1.jsonl"),
-	}
-	for _, path := range tests {
-		require.Contains(t, disk.syncs, path)
-	}
+	file := filepath.Join(dir, "runs", "r1.jsonl")
+	require.Subset(t, disk.syncs, []string{filepath.Dir(dir), dir, filepath.Dir(file), file})
 
 	// The next process also syncs what this process wrote but may not have synced.
 	require.NoError(t, j.Release(t.Context(), lease))
-	file := filepath.Join(dir, "runs", "r1.jsonl")
 	require.NoError(t, os.WriteFile(file, []byte(readTestFile(t, dir, "runs/r1.jsonl")+"torn"), 0o600))
 	disk.syncs = nil
 	_, err := j.Acquire(t.Context(), host, "r1", owner)
@@ -230,13 +235,13 @@ func TestDirNotJSON(t *testing.T) {
 	j, lease := beginTestRun(t, journal.OSFS(), t.TempDir())
 	rec := newPlanRecord(host)
 	rec.Plan.Facts = json.RawMessage("{")
+	farFuture := noon.AddDate(10_000, 0, 0) // RFC 3339 has only four digits for the year
 
 	require.ErrorIs(t, j.Append(t.Context(), lease, rec), lifecycle.Invalid)
-	require.ErrorIs(t, j.Signal(t.Context(), "r1", journal.Request{Time: noon.AddDate(10_000, 0, 0)}),
-		lifecycle.Invalid)
+	require.ErrorIs(t, j.Signal(t.Context(), "r1", journal.Request{Time: farFuture}), lifecycle.Invalid)
 
 	require.NoError(t, j.Append(t.Context(), lease, newIntentRecord("x")))
-	require.Equal(t, []string{"", "x"}, recordedSteps(t, j))
+	require.Equal(t, []string{planRecord, "x"}, recordedSteps(t, j))
 }
 
 // While another process holds the file, Signal waits no longer than the caller's deadline and its
@@ -272,6 +277,7 @@ func TestDirAcquireFails(t *testing.T) {
 	require.NoError(t, j.Release(t.Context(), lease))
 	last := lease.Epoch
 
+	// Fail each call in turn on the same journal, until Acquire returns before the fault fires.
 	for n := range 40 {
 		disk.faults = faultConfig{countdown: n + 1}
 		lease, err := j.Acquire(t.Context(), host, "r1", owner)
@@ -304,7 +310,7 @@ func TestDirReadOnly(t *testing.T) {
 	disk.faults = faultConfig{readOnly: syscall.EROFS}
 	j := journal.NewDirOn(disk, dir)
 
-	require.Equal(t, []string{""}, recordedSteps(t, j))
+	require.Equal(t, []string{planRecord}, recordedSteps(t, j))
 	runs, err := j.Find(t.Context(), journal.Query{})
 	require.NoError(t, err)
 	require.Equal(t, []string{"r1"}, runIDs(runs))
@@ -413,33 +419,29 @@ func TestDirAcquireReadsOneRun(t *testing.T) {
 // When any file operation fails in Prune, each run has all its records or none, and the next Prune
 // continues.
 func TestDirPruneFails(t *testing.T) {
-	for n := 1; ; n++ {
+	nextYear := noon.AddDate(1, 0, 0)
+
+	// Fail each call in turn, until Prune returns before the fault fires.
+	for call := 1; ; call++ {
 		dir := t.TempDir()
 		disk := newFaultFS()
 		j := journal.NewDirOn(disk, dir)
-		runs := []string{"r1", "r2", "r3"}
-		for i, run := range runs {
-			lease, err := j.Acquire(t.Context(), host, run, owner)
-			require.NoError(t, err)
-			rec := newPlanRecord(host)
-			rec.Time = noon.AddDate(0, 0, i)
-			require.NoError(t, j.Append(t.Context(), lease, rec))
-			require.NoError(t, j.Signal(t.Context(), run, journal.Request{Action: "cancel"}))
-			end := journal.Record{Type: journal.RecordEnd, Time: rec.Time, State: lifecycle.StateDone}
-			require.NoError(t, j.Append(t.Context(), lease, end))
-			require.NoError(t, j.Release(t.Context(), lease))
-		}
+		writeDailyRuns(t, j, "r1", "r2", "r3")
+		disk.faults = faultConfig{countdown: call}
 
-		disk.faults = faultConfig{countdown: n}
-		first, err := journal.Prune(t.Context(), j, noon.AddDate(1, 0, 0))
+		pruned, err := journal.Prune(t.Context(), j, nextYear)
+
 		fired := disk.hasFaultFired()
-
-		// Only the cleanup after a removal may fail silently: it leaves a stale index entry.
-		at := disk.faults.firedAt
-		isCleanupSync := at == filepath.Join(dir, "runs") && len(first) > 0
-		isCleanupCall := isCleanupSync || strings.Contains(at, "/index/")
-		cleanup := err == nil && isCleanupCall
-		require.Equal(t, fired && !cleanup, err != nil, "call %d at %s: %v", n, at, err)
+		failedPath := disk.faults.firedAt
+		isSyncAfterRemoval := failedPath == filepath.Join(dir, "runs") && len(pruned) > 0
+		switch {
+		case !fired:
+			require.NoError(t, err)
+		case isSyncAfterRemoval, strings.Contains(failedPath, "/index/"):
+		// The cleanup after a removal may fail silently: it leaves a stale index entry.
+		default:
+			require.Error(t, err, "call %d at %s", call, failedPath)
+		}
 
 		disk.faults = faultConfig{}
 		left, err := j.Find(t.Context(), journal.Query{})
@@ -447,20 +449,37 @@ func TestDirPruneFails(t *testing.T) {
 		for _, run := range runIDs(left) {
 			recs, err := j.Records(t.Context(), run)
 			require.NoError(t, err)
-			require.Len(t, recs, 2, "call %d: %s", n, run)
+			require.Len(t, recs, 2, "call %d: %s keeps its plan and its end", call, run)
 		}
 
-		second, err := journal.Prune(t.Context(), j, noon.AddDate(1, 0, 0))
+		prunedLater, err := journal.Prune(t.Context(), j, nextYear)
 		require.NoError(t, err)
-		require.Equal(t, []string{"r1", "r2"}, append(first, second...), "call %d", n)
+		require.Equal(t, []string{"r1", "r2"}, append(pruned, prunedLater...), "call %d: the newest run stays", call)
 		requestFiles, err := os.ReadDir(filepath.Join(dir, "requests"))
 		require.NoError(t, err)
-		require.Len(t, requestFiles, 1, "call %d", n)
+		require.Len(t, requestFiles, 1, "call %d", call)
 
 		if !fired {
-			require.Greater(t, n, 10, "the faults reached few calls")
+			require.Greater(t, call, 10, "the faults reached few calls")
 			return
 		}
+	}
+}
+
+// writeDailyRuns writes runs that are a day apart. Each has a plan, a request and an end.
+func writeDailyRuns(t *testing.T, j journal.Journal, runs ...string) {
+	t.Helper()
+	for day, run := range runs {
+		plan := newPlanRecord(host)
+		plan.Time = noon.AddDate(0, 0, day)
+		end := journal.Record{Type: journal.RecordEnd, Time: plan.Time, State: lifecycle.StateDone}
+
+		lease, err := j.Acquire(t.Context(), host, run, owner)
+		require.NoError(t, err)
+		require.NoError(t, j.Append(t.Context(), lease, plan))
+		require.NoError(t, j.Signal(t.Context(), run, journal.Request{Action: "cancel"}))
+		require.NoError(t, j.Append(t.Context(), lease, end))
+		require.NoError(t, j.Release(t.Context(), lease))
 	}
 }
 
@@ -500,7 +519,7 @@ func TestDirKilledProcess(t *testing.T) {
 	lease, err := j.Acquire(ctx, host, "r1", owner)
 	require.NoError(t, err)
 	require.Equal(t, int64(2), lease.Epoch)
-	require.Equal(t, []string{"", "wipe"}, recordedSteps(t, j))
+	require.Equal(t, []string{planRecord, "wipe"}, recordedSteps(t, j))
 	require.NoError(t, j.Append(ctx, lease, newIntentRecord("boot")))
 }
 
@@ -514,10 +533,6 @@ func holdLease(t *testing.T, dir string) {
 
 	fmt.Printf("holding epoch %d\n", lease.Epoch)
 	_, _ = io.Copy(io.Discard, os.Stdin)
-}
-
-func TestDefaultOwner(t *testing.T) {
-	require.Regexp(t, fmt.Sprintf(`^.+@.+ pid %d$`, os.Getpid()), lifecycle.DefaultOwner())
 }
 
 func BenchmarkDirAppend(b *testing.B) {
@@ -536,7 +551,9 @@ func BenchmarkDirBegin(b *testing.B) {
 		b.Run(fmt.Sprintf("%d ended runs", ended), func(b *testing.B) {
 			dir := b.TempDir()
 			writeEndedRuns(b, dir, ended)
-			j, n := journal.NewDir(dir), 0
+			j := journal.NewDir(dir)
+
+			n := 0
 			for b.Loop() {
 				n++
 				lease, err := j.Acquire(b.Context(), fmt.Sprintf("node-%d", n%1000), fmt.Sprintf("new-%d", n), owner)

@@ -52,7 +52,10 @@ func writeWholeRun(tb testing.TB, j journal.Journal, target, run string) {
 	require.NoError(tb, j.Release(tb.Context(), lease))
 }
 
-// recordedSteps returns the Step of each record of run r1, which is "" for the plan record.
+// planRecord stands for the plan in the result of recordedSteps. That record belongs to no step.
+const planRecord = ""
+
+// recordedSteps returns the Step of each record of run r1.
 func recordedSteps(t *testing.T, j journal.Journal) []string {
 	t.Helper()
 	recs, err := j.Records(t.Context(), "r1")

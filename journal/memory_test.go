@@ -44,7 +44,7 @@ func TestMemoryZeroValue(t *testing.T) {
 	runs, err := m.Find(t.Context(), journal.Query{})
 	require.NoError(t, err)
 	require.Equal(t, []string{"r1"}, runIDs(runs))
-	require.Equal(t, []string{""}, recordedSteps(t, &m))
+	require.Equal(t, []string{planRecord}, recordedSteps(t, &m))
 }
 
 func TestMemoryKill(t *testing.T) {
@@ -126,7 +126,7 @@ func TestMemoryOnAppend(t *testing.T) {
 
 			require.Equal(t, tc.kind, lifecycle.KindOf(err), "%v", err)
 			m.OnAppend(nil)
-			wantSteps := []string{""}
+			wantSteps := []string{planRecord}
 			if tc.written {
 				wantSteps = append(wantSteps, "x")
 			}
