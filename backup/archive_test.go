@@ -18,6 +18,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/internal/test/errtest"
 )
 
 // storeForgedArchive is storeForgedBackup for an archive with custom compression.
@@ -77,7 +78,7 @@ func TestConcatenatedFrames(t *testing.T) {
 				require.NoError(t, err)
 				return
 			}
-			requireKind(t, lifecycle.Precondition, err)
+			errtest.RequireKind(t, lifecycle.Precondition, err)
 		})
 	}
 }
@@ -85,26 +86,31 @@ func TestConcatenatedFrames(t *testing.T) {
 // An archive that needs too much memory is refused before the memory is allocated.
 func TestZstdWindow(t *testing.T) {
 	data := buildTar(t, fileEntry("noise", string(randomBytes(1<<20))))
-	isAcceptedBySize := map[int]bool{32 << 20: true, 64 << 20: false, 512 << 20: false}
-	for size, accepted := range isAcceptedBySize {
-		t.Run(fmt.Sprintf("window of %d MiB", size>>20), func(t *testing.T) {
-			var packed bytes.Buffer
-			enc, err := zstd.NewWriter(&packed, zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(size))
-			require.NoError(t, err)
-			_, err = enc.Write(data) // streamed: a frame of known size would need no window
-			require.NoError(t, err)
-			require.NoError(t, enc.Flush())
-			require.NoError(t, enc.Close())
-			store := newMemoryStore()
-			storeForgedArchive(t, store, data, packed.Bytes())
+	verifyWithWindow := func(t *testing.T, size int) error {
+		var packed bytes.Buffer
+		enc, err := zstd.NewWriter(&packed, zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(size))
+		require.NoError(t, err)
+		_, err = enc.Write(data) // streamed: a frame of known size would need no window
+		require.NoError(t, err)
+		require.NoError(t, enc.Flush())
+		require.NoError(t, enc.Close())
+		store := newMemoryStore()
+		storeForgedArchive(t, store, data, packed.Bytes())
 
-			_, err = backup.Verify(t.Context(), store, prefix)
+		_, err = backup.Verify(t.Context(), store, prefix)
+		return err
+	}
 
-			require.Equal(t, accepted, err == nil, "window of %d: %v", size, err)
-			if !accepted {
-				requireKind(t, lifecycle.Precondition, err)
-				require.ErrorContains(t, err, "window")
-			}
+	t.Run("accepts 32 MiB", func(t *testing.T) {
+		require.NoError(t, verifyWithWindow(t, 32<<20))
+	})
+
+	for _, size := range []int{64 << 20, 512 << 20} {
+		t.Run(fmt.Sprintf("refuses %d MiB", size>>20), func(t *testing.T) {
+			err := verifyWithWindow(t, size)
+
+			errtest.RequireKind(t, lifecycle.Precondition, err)
+			require.ErrorContains(t, err, "window")
 		})
 	}
 
@@ -129,12 +135,12 @@ func TestEndlessArchive(t *testing.T) {
 	m := mustCreate(t, store, buildTar(t, sshDir...))
 
 	_, err := backup.Verify(t.Context(), trailingDataStore{store, zeroReader{}}, prefix)
-	requireKind(t, lifecycle.Precondition, err)
+	errtest.RequireKind(t, lifecycle.Precondition, err)
 
 	m.ArchiveBytes = math.MaxInt64
 	store.objects[prefix+manifestKey] = marshalManifest(t, m)
 	_, err = backup.Verify(t.Context(), store, prefix)
-	requireKind(t, lifecycle.Precondition, err)
+	errtest.RequireKind(t, lifecycle.Precondition, err)
 }
 
 // trailingDataStore appends tail to every archive that is read.
@@ -237,7 +243,7 @@ func TestExtractRace(t *testing.T) {
 
 			require.True(t, tampered)
 			if err != nil {
-				requireKind(t, lifecycle.Unavailable, err)
+				errtest.RequireKind(t, lifecycle.Unavailable, err)
 			}
 			left, err := os.ReadDir(outside)
 			require.NoError(t, err)
@@ -259,7 +265,7 @@ func TestExtractPublicDirectory(t *testing.T) {
 
 	_, err := backup.Extract(t.Context(), store, prefix, public)
 
-	requireKind(t, lifecycle.Precondition, err)
+	errtest.RequireKind(t, lifecycle.Precondition, err)
 	require.ErrorContains(t, err, "is world-writable")
 	left, err := os.ReadDir(public)
 	require.NoError(t, err)
@@ -293,7 +299,7 @@ func FuzzArchive(f *testing.F) {
 				return err
 			}, limits)
 		if err != nil {
-			requireKind(t, lifecycle.Precondition, err)
+			errtest.RequireKind(t, lifecycle.Precondition, err)
 		}
 	})
 }

@@ -22,6 +22,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/backup/backuptest"
+	"github.com/ncnkit/lifecycle/internal/test/errtest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -66,7 +67,7 @@ func TestPrefix(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			_, err := backup.Verify(t.Context(), newMemoryStore(), bad)
 
-			requireKind(t, lifecycle.Invalid, err)
+			errtest.RequireKind(t, lifecycle.Invalid, err)
 			require.ErrorContains(t, err, "expected ncn-backups/<host>/<time>-<run>")
 		})
 	}
@@ -124,11 +125,11 @@ func TestCreateIsIdempotent(t *testing.T) {
 	other := info
 	other.XName = "x3000c0s9b0n0"
 	_, err = backup.Create(t.Context(), store, prefix, other, newWriteFunc(buildTar(t, sshDir...)))
-	requireKind(t, lifecycle.Conflict, err)
+	errtest.RequireKind(t, lifecycle.Conflict, err)
 
 	store.objects[prefix+manifestKey] = []byte("{}")
 	_, err = backup.Create(t.Context(), store, prefix, info, newWriteFunc(buildTar(t, sshDir...)))
-	requireKind(t, lifecycle.Conflict, err)
+	errtest.RequireKind(t, lifecycle.Conflict, err)
 	require.Contains(t, store.objects, store.archiveKey(prefix), "the archive of an unreadable manifest is kept")
 }
 
@@ -140,7 +141,7 @@ func TestCreateWithoutArchive(t *testing.T) {
 	delete(store.objects, store.archiveKey(prefix))
 
 	_, err := backup.Create(t.Context(), store, prefix, info, newWriteFunc(buildTar(t, sshDir...)))
-	requireKind(t, lifecycle.Conflict, err)
+	errtest.RequireKind(t, lifecycle.Conflict, err)
 	require.ErrorContains(t, err, "backup.Remove")
 
 	require.NoError(t, backup.Remove(t.Context(), store, prefix))
@@ -286,7 +287,7 @@ func TestCreateRefuses(t *testing.T) {
 
 			_, err := backup.Create(t.Context(), store, prefix, info, tt.write, tt.opts...)
 
-			requireKind(t, tt.kind, err)
+			errtest.RequireKind(t, tt.kind, err)
 			require.ErrorContains(t, err, tt.text)
 			require.Empty(t, store.objects, "nothing may be left")
 		})
@@ -295,12 +296,12 @@ func TestCreateRefuses(t *testing.T) {
 
 func TestCreateInvalid(t *testing.T) {
 	_, err := backup.Create(t.Context(), nil, prefix, info, newWriteFunc(nil))
-	requireKind(t, lifecycle.Invalid, err)
+	errtest.RequireKind(t, lifecycle.Invalid, err)
 
 	other := info
 	other.Host = "ncn-w002"
 	_, err = backup.Create(t.Context(), newMemoryStore(), prefix, other, newWriteFunc(buildTar(t, sshDir...)))
-	requireKind(t, lifecycle.Invalid, err)
+	errtest.RequireKind(t, lifecycle.Invalid, err)
 }
 
 func TestCreateCanceled(t *testing.T) {
@@ -314,7 +315,7 @@ func TestCreateCanceled(t *testing.T) {
 		return nil, ctx.Err()
 	})
 
-	requireKind(t, lifecycle.Canceled, err)
+	errtest.RequireKind(t, lifecycle.Canceled, err)
 	require.Empty(t, store.objects)
 }
 
@@ -368,7 +369,7 @@ func TestCreateResumes(t *testing.T) {
 					require.Greater(t, failingCall, 3, "every call must have been hit")
 					break
 				}
-				requireKind(t, lifecycle.Unavailable, err)
+				errtest.RequireKind(t, lifecycle.Unavailable, err)
 
 				got, err := backup.Create(t.Context(), store, prefix, info, newWriteFunc(data))
 				require.NoError(t, err, "call %d", failingCall)
@@ -424,7 +425,7 @@ func TestCreateConflict(t *testing.T) {
 			_, err := backup.Create(t.Context(), racingManifestStore{newMemoryStore(), manifest}, prefix, info,
 				newWriteFunc(buildTar(t, sshDir...)))
 
-			requireKind(t, lifecycle.Conflict, err)
+			errtest.RequireKind(t, lifecycle.Conflict, err)
 		})
 	}
 }
@@ -442,7 +443,7 @@ func TestStoreDownWhileWriterWaits(t *testing.T) {
 			return nil, ctx.Err()
 		})
 
-	requireKind(t, lifecycle.Unavailable, err)
+	errtest.RequireKind(t, lifecycle.Unavailable, err)
 }
 
 func TestListLatestRemove(t *testing.T) {
@@ -486,12 +487,12 @@ func TestListLatestRemove(t *testing.T) {
 	require.Equal(t, middle, latest.Prefix)
 
 	_, err = backup.Latest(t.Context(), store, "ncn-w002")
-	requireKind(t, lifecycle.NotFound, err)
+	errtest.RequireKind(t, lifecycle.NotFound, err)
 	_, err = backup.List(t.Context(), store, "") // I10
-	requireKind(t, lifecycle.Invalid, err)
+	errtest.RequireKind(t, lifecycle.Invalid, err)
 	_, err = backup.List(t.Context(), nil, "ncn-w001")
-	requireKind(t, lifecycle.Invalid, err)
-	requireKind(t, lifecycle.Invalid, backup.Remove(t.Context(), store, "ncn-backups/ncn-w001"))
+	errtest.RequireKind(t, lifecycle.Invalid, err)
+	errtest.RequireKind(t, lifecycle.Invalid, backup.Remove(t.Context(), store, "ncn-backups/ncn-w001"))
 }
 
 // Remove deletes the manifest first, so that the remains after a crash do not look complete.
@@ -499,8 +500,9 @@ func TestRemoveOrder(t *testing.T) {
 	store := newMemoryStore()
 	mustCreate(t, store, buildTar(t, sshDir...))
 
-	require.Error(t, backup.Remove(t.Context(), &faultyStore{Store: store, failFrom: 2}, prefix))
+	err := backup.Remove(t.Context(), &faultyStore{Store: store, failFrom: 2}, prefix)
 
+	errtest.RequireKind(t, lifecycle.Unavailable, err)
 	all, err := backup.List(t.Context(), store, info.Host)
 	require.NoError(t, err)
 	require.Empty(t, all)

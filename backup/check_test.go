@@ -16,6 +16,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/internal/test/errtest"
 )
 
 func specialEntry(flag byte, name string) tarEntry {
@@ -135,11 +136,11 @@ func TestCheckRefuses(t *testing.T) {
 	for name, data := range maliciousTars(t) {
 		t.Run(name, func(t *testing.T) {
 			_, err := backup.ValidateTar(t.Context(), bytes.NewReader(data))
-			requireKind(t, lifecycle.Precondition, err)
+			errtest.RequireKind(t, lifecycle.Precondition, err)
 
 			store := newMemoryStore()
 			_, err = backup.Create(t.Context(), store, prefix, info, newWriteFunc(data))
-			requireKind(t, lifecycle.Precondition, err)
+			errtest.RequireKind(t, lifecycle.Precondition, err)
 			require.Empty(t, store.objects)
 
 			storeForgedBackup(t, store, data, matchingManifestEntries(data))
@@ -148,11 +149,11 @@ func TestCheckRefuses(t *testing.T) {
 					t.Error("a hostile archive reached the sink")
 					return nil
 				})
-			requireKind(t, lifecycle.Precondition, err)
+			errtest.RequireKind(t, lifecycle.Precondition, err)
 
 			scratch := t.TempDir()
 			_, err = backup.Extract(t.Context(), store, prefix, scratch)
-			requireKind(t, lifecycle.Precondition, err)
+			errtest.RequireKind(t, lifecycle.Precondition, err)
 		})
 	}
 }
@@ -175,7 +176,7 @@ func TestOnlyCreateChecksLinkTargets(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			store := newMemoryStore()
 			_, err := backup.Create(t.Context(), store, prefix, info, newWriteFunc(data), backup.AllowEmpty())
-			requireKind(t, lifecycle.Precondition, err)
+			errtest.RequireKind(t, lifecycle.Precondition, err)
 			require.Empty(t, store.objects)
 
 			anyLink := backup.AllowLinks(func(backup.Entry) bool { return true })
@@ -347,7 +348,7 @@ func TestAllowLinksToRejectsEscapes(t *testing.T) {
 	for name, items := range tests {
 		t.Run(name, func(t *testing.T) {
 			_, err := backup.ValidateTar(t.Context(), bytes.NewReader(buildTar(t, items...)), allow)
-			requireKind(t, lifecycle.Precondition, err)
+			errtest.RequireKind(t, lifecycle.Precondition, err)
 		})
 	}
 }
@@ -375,7 +376,11 @@ func TestCheckLimits(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			_, err := backup.ValidateTar(t.Context(), bytes.NewReader(tt.data), backup.WithLimits(tt.limits))
 
-			require.Equal(t, tt.want, lifecycle.KindOf(err), "%v", err)
+			if tt.want == "" {
+				require.NoError(t, err)
+				return
+			}
+			errtest.RequireKind(t, tt.want, err)
 		})
 	}
 }
@@ -385,13 +390,13 @@ func TestTruncatedAnywhere(t *testing.T) {
 	data := buildTar(t, sshDir...)
 	for n := range len(data) {
 		_, err := backup.ValidateTar(t.Context(), bytes.NewReader(data[:n]))
-		requireKind(t, lifecycle.Precondition, err)
+		errtest.RequireKind(t, lifecycle.Precondition, err)
 	}
 
 	store := newMemoryStore()
 	for n := 0; n < len(data); n += 97 { // a sample, because Create is slower
 		_, err := backup.Create(t.Context(), store, prefix, info, newWriteFunc(data[:n]))
-		requireKind(t, lifecycle.Precondition, err)
+		errtest.RequireKind(t, lifecycle.Precondition, err)
 		require.Empty(t, store.objects)
 	}
 }
@@ -408,7 +413,7 @@ func TestCheckRefusesConcatenatedTars(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			entries, err := backup.ValidateTar(t.Context(), bytes.NewReader(data))
 
-			requireKind(t, lifecycle.Precondition, err)
+			errtest.RequireKind(t, lifecycle.Precondition, err)
 			require.Empty(t, entries)
 		})
 	}
@@ -475,7 +480,7 @@ func TestSymlinkResolutionIsBounded(t *testing.T) {
 	}
 
 	_, err := backup.ValidateTar(t.Context(), bytes.NewReader(buildTar(t, items...)))
-	requireKind(t, lifecycle.Precondition, err)
+	errtest.RequireKind(t, lifecycle.Precondition, err)
 	require.ErrorContains(t, err, "too long to follow")
 }
 
@@ -491,7 +496,7 @@ func FuzzCheck(f *testing.F) {
 	f.Fuzz(func(t *testing.T, data []byte) {
 		want, err := backup.ValidateTar(t.Context(), bytes.NewReader(data), limits)
 		if err != nil {
-			requireKind(t, lifecycle.Precondition, err)
+			errtest.RequireKind(t, lifecycle.Precondition, err)
 			return
 		}
 

@@ -14,7 +14,6 @@ import (
 	"github.com/klauspost/compress/zstd"
 	"github.com/stretchr/testify/require"
 
-	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
 )
 
@@ -75,12 +74,6 @@ func mustCreate(t testing.TB, store backup.Store, data []byte, opts ...backup.Op
 	m, err := backup.Create(t.Context(), store, prefix, info, newWriteFunc(data), opts...)
 	require.NoError(t, err)
 	return m
-}
-
-func requireKind(t testing.TB, kind lifecycle.Kind, err error) {
-	t.Helper()
-	require.ErrorIs(t, err, kind)
-	require.Equal(t, kind, lifecycle.KindOf(err), "%v", err)
 }
 
 func hexSum(data []byte) string {

@@ -9,14 +9,15 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/internal/test/errtest"
 )
 
 func TestLoad(t *testing.T) {
 	store := newMemoryStore()
 	_, err := backup.LoadManifest(t.Context(), store, prefix)
-	requireKind(t, lifecycle.NotFound, err)
+	errtest.RequireKind(t, lifecycle.NotFound, err)
 	_, err = backup.LoadManifest(t.Context(), nil, prefix)
-	requireKind(t, lifecycle.Invalid, err)
+	errtest.RequireKind(t, lifecycle.Invalid, err)
 
 	good := mustCreate(t, store, buildTar(t, sshDir...))
 	text := string(marshalManifest(t, good))
@@ -40,7 +41,7 @@ func TestLoad(t *testing.T) {
 
 			_, err = backup.LoadManifest(t.Context(), store, prefix, backup.WithLimits(backup.Limits{MaxEntries: 20}))
 
-			requireKind(t, lifecycle.Precondition, err)
+			errtest.RequireKind(t, lifecycle.Precondition, err)
 		})
 	}
 }
@@ -75,7 +76,7 @@ func FuzzLoad(f *testing.F) {
 
 		m, err := backup.LoadManifest(t.Context(), store, prefix, backup.WithLimits(backup.Limits{MaxEntries: 50}))
 		if err != nil {
-			requireKind(t, lifecycle.Precondition, err)
+			errtest.RequireKind(t, lifecycle.Precondition, err)
 			return
 		}
 		require.Equal(t, string(data), string(marshalManifest(t, m)), "there is one way to write a manifest")

@@ -18,6 +18,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/internal/test/errtest"
 )
 
 // writeLarge writes a tar of one file.
@@ -95,10 +96,10 @@ func TestRestore(t *testing.T) {
 
 func TestRestoreInvalid(t *testing.T) {
 	_, err := backup.Restore(t.Context(), newMemoryStore(), prefix, nil)
-	requireKind(t, lifecycle.Invalid, err)
+	errtest.RequireKind(t, lifecycle.Invalid, err)
 
 	_, err = backup.Extract(t.Context(), newMemoryStore(), prefix, "")
-	requireKind(t, lifecycle.Invalid, err)
+	errtest.RequireKind(t, lifecycle.Invalid, err)
 }
 
 // If the archive changes after verification, changed entries are not passed on, and the reader
@@ -144,7 +145,7 @@ func TestRestoreSecondPass(t *testing.T) {
 					return nil // Restore must fail even if the sink hides the error
 				})
 
-			requireKind(t, lifecycle.Conflict, err)
+			errtest.RequireKind(t, lifecycle.Conflict, err)
 			require.ErrorContains(t, err, "restore again")
 		})
 	}
@@ -240,9 +241,9 @@ func TestExtract(t *testing.T) {
 	require.ErrorIs(t, err, os.ErrNotExist, "an absolute link would lead to this machine's /bin/su")
 
 	_, err = backup.Extract(t.Context(), store, prefix, scratch, dev...)
-	requireKind(t, lifecycle.Precondition, err)
+	errtest.RequireKind(t, lifecycle.Precondition, err)
 	require.ErrorContains(t, err, "not empty")
 
 	_, err = backup.Extract(t.Context(), store, prefix, filepath.Join(scratch, "bin/su"), dev...)
-	requireKind(t, lifecycle.Unavailable, err)
+	errtest.RequireKind(t, lifecycle.Unavailable, err)
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/internal/test/errtest"
 )
 
 const day = 24 * time.Hour
@@ -110,6 +111,9 @@ func formatRetentionResults(all []backup.RetentionResult) string {
 	return b.String()
 }
 
+// isGone reports whether nothing is left of the ith newest backup.
+func (f *retentionFixture) isGone(i int) bool { return f.describeRemaining()[i] == '-' }
+
 func TestRetain(t *testing.T) {
 	tests := map[string]struct {
 		stored string // one letter per backup, newest first: see newRetentionFixture
@@ -158,11 +162,10 @@ func TestRetain(t *testing.T) {
 
 			require.NoError(t, err)
 			require.Equal(t, tt.want, formatRetentionResults(done))
-			left := fixture.describeRemaining()
 			for i, r := range done {
 				require.Equal(t, fixture.prefixes[i], r.Prefix)
 				require.NotEmpty(t, r.Reason)
-				require.Equal(t, r.Removed, left[i] == '-', "%s of %s", r.Prefix, left)
+				require.Equal(t, r.Removed, fixture.isGone(i), r.Prefix)
 			}
 
 			_, err = backup.Verify(t.Context(), fixture, fixture.prefixes[strings.IndexByte(tt.stored, 'g')])
@@ -182,7 +185,7 @@ func TestRetainWithoutGoodBackup(t *testing.T) {
 			later := backup.AsOf(fixture.now.Add(9 * day))
 			results, err := backup.ApplyRetentionPolicy(t.Context(), fixture, info.Host, keep, later)
 
-			requireKind(t, lifecycle.Precondition, err)
+			errtest.RequireKind(t, lifecycle.Precondition, err)
 			require.ErrorContains(t, err, "no usable backup")
 			require.Len(t, results, len(letters))
 			for _, r := range results {
@@ -229,7 +232,7 @@ func TestRetainInvalid(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			_, err := backup.ApplyRetentionPolicy(t.Context(), tt.store, tt.host, tt.keep)
 
-			requireKind(t, lifecycle.Invalid, err)
+			errtest.RequireKind(t, lifecycle.Invalid, err)
 			require.Empty(t, cmp.Diff(before, fixture.objects))
 		})
 	}
@@ -405,16 +408,15 @@ func TestRetainInterrupted(t *testing.T) {
 			break
 		}
 
-		requireKind(t, lifecycle.Unavailable, err)
+		errtest.RequireKind(t, lifecycle.Unavailable, err)
 		for i, r := range results {
-			require.Equal(t, r.Removed, fixture.describeRemaining()[i] == '-', "call %d: %s, %s", failingCall, r.Prefix,
-				fixture.describeRemaining())
+			require.Equal(t, r.Removed, fixture.isGone(i), "call %d: %s", failingCall, r.Prefix)
 			removing = removing || r.Removed
 		}
 		for _, p := range fixture.prefixes {
-			_, archive := fixture.objects[fixture.archiveKey(p)]
-			_, manifest := fixture.objects[p+manifestKey]
-			require.False(t, manifest && !archive, "call %d: a manifest points to nothing", failingCall)
+			if _, hasManifest := fixture.objects[p+manifestKey]; hasManifest {
+				require.Contains(t, fixture.objects, fixture.archiveKey(p), "call %d", failingCall)
+			}
 		}
 
 		_, err = backup.Verify(t.Context(), fixture, fixture.prefixes[0])
@@ -431,7 +433,7 @@ func TestRetainInterrupted(t *testing.T) {
 
 		_, err := backup.ApplyRetentionPolicy(ctx, fixture, info.Host, keep)
 
-		requireKind(t, lifecycle.Canceled, err)
+		errtest.RequireKind(t, lifecycle.Canceled, err)
 		require.Equal(t, "++", fixture.describeRemaining())
 	})
 }
@@ -461,7 +463,7 @@ func TestRetainNewestVanishes(t *testing.T) {
 	results, err := backup.ApplyRetentionPolicy(t.Context(), store, info.Host,
 		backup.RetentionPolicy{KeepLast: 1}, backup.AsOf(fixture.now))
 
-	requireKind(t, lifecycle.Conflict, err)
+	errtest.RequireKind(t, lifecycle.Conflict, err)
 	require.Equal(t, "ggg", formatRetentionResults(results))
 	require.Equal(t, "-++", fixture.describeRemaining())
 }
@@ -487,27 +489,25 @@ func TestRetainInvariants(t *testing.T) {
 			require.Contains(t, []lifecycle.Kind{lifecycle.Invalid, lifecycle.Precondition}, kind, where)
 		}
 
-		left := fixture.describeRemaining()
 		newestGood := strings.IndexByte(letters.String(), 'g')
 		hasGood := newestGood >= 0
 		hasLimit := keep.KeepLast > 0 || keep.KeepWithin > 0
 		good := 0
 		for i, letter := range letters.String() {
-			gone := left[i] == '-'
+			wantGone := false
 			switch letter {
 			case 'g':
 				good++
 				isRecent := keep.KeepWithin > 0 && time.Duration(i-newestGood)*day <= keep.KeepWithin
-				want := hasLimit && good > 1 && good > keep.KeepLast && !isRecent
-				require.Equal(t, want, gone, where)
+				isAmongLast := good <= max(1, keep.KeepLast)
+				wantGone = hasLimit && !isAmongLast && !isRecent
 			case 'd', 'l', 'm':
-				require.Equal(t, keep.DropDamaged && hasGood, gone, where)
+				wantGone = keep.DropDamaged && hasGood
 			case 'u':
 				isOlderThanADay := i > 1
-				require.Equal(t, keep.DropUnfinished && hasGood && isOlderThanADay, gone, where)
-			default:
-				require.False(t, gone, where)
+				wantGone = keep.DropUnfinished && hasGood && isOlderThanADay
 			}
+			require.Equal(t, wantGone, fixture.isGone(i), "backup %d in %s", i, where)
 		}
 	}
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/internal/test/errtest"
 )
 
 // fakeSealerStore is a Sealer without real encryption: it changes each byte, and appends an end
@@ -120,7 +121,7 @@ func TestSealedWithoutIdentity(t *testing.T) {
 	for name, store := range tests {
 		t.Run(name, func(t *testing.T) {
 			_, err := backup.Verify(t.Context(), store, prefix)
-			requireKind(t, lifecycle.Precondition, err)
+			errtest.RequireKind(t, lifecycle.Precondition, err)
 			require.ErrorContains(t, err, "matches its manifest, but it is encrypted for me")
 			require.ErrorContains(t, err, "it may be impossible to restore")
 
@@ -133,9 +134,9 @@ func TestSealedWithoutIdentity(t *testing.T) {
 				return nil
 			}
 			_, err = backup.Restore(t.Context(), store, prefix, sink, backup.AcceptSealed())
-			requireKind(t, lifecycle.Precondition, err)
+			errtest.RequireKind(t, lifecycle.Precondition, err)
 			_, err = backup.Extract(t.Context(), store, prefix, t.TempDir(), backup.AcceptSealed())
-			requireKind(t, lifecycle.Precondition, err)
+			errtest.RequireKind(t, lifecycle.Precondition, err)
 		})
 	}
 }
@@ -157,7 +158,7 @@ func TestSealedDamage(t *testing.T) {
 				for _, bad := range [][]byte{changed, good[:i], append(bytes.Clone(good), good[i])} {
 					mem.objects[mem.archiveKey(prefix)] = bad
 					_, err := backup.Verify(t.Context(), store, prefix, backup.AcceptSealed())
-					requireKind(t, lifecycle.Precondition, err)
+					errtest.RequireKind(t, lifecycle.Precondition, err)
 					require.NotContains(t, err.Error(), "matches its manifest")
 				}
 			}
@@ -180,7 +181,7 @@ func TestSealedErrors(t *testing.T) {
 			store := &fakeSealerStore{memoryStore: mem, openErr: kind.Errorf("no")}
 
 			_, err := backup.Verify(t.Context(), store, prefix, backup.AcceptSealed())
-			requireKind(t, kind, err)
+			errtest.RequireKind(t, kind, err)
 		})
 	}
 
@@ -191,14 +192,14 @@ func TestSealedErrors(t *testing.T) {
 
 		_, err := backup.Create(t.Context(), store, prefix, info, newWriteFunc(buildTar(t, sshDir...)))
 
-		requireKind(t, lifecycle.Invalid, err)
+		errtest.RequireKind(t, lifecycle.Invalid, err)
 		require.Empty(t, store.objects)
 	})
 
 	t.Run("truncated tar", func(t *testing.T) {
 		_, err := backup.Create(t.Context(), &fakeSealerStore{memoryStore: newMemoryStore()}, prefix, info,
 			newWriteFunc(buildTar(t, sshDir...)[:2000]))
-		requireKind(t, lifecycle.Precondition, err)
+		errtest.RequireKind(t, lifecycle.Precondition, err)
 	})
 
 	t.Run("the first attempt was not encrypted", func(t *testing.T) {
@@ -207,7 +208,7 @@ func TestSealedErrors(t *testing.T) {
 
 		_, err := backup.Create(t.Context(), &fakeSealerStore{memoryStore: plain}, prefix, info,
 			newWriteFunc(buildTar(t, sshDir...)))
-		requireKind(t, lifecycle.Conflict, err)
+		errtest.RequireKind(t, lifecycle.Conflict, err)
 		require.ErrorContains(t, err, "unencrypted")
 
 		_, err = backup.Verify(t.Context(), &fakeSealerStore{memoryStore: plain}, prefix)
@@ -238,7 +239,7 @@ func TestSealedManifest(t *testing.T) {
 
 			_, err := backup.Verify(t.Context(), store, prefix)
 
-			requireKind(t, lifecycle.Precondition, err)
+			errtest.RequireKind(t, lifecycle.Precondition, err)
 		})
 	}
 }
@@ -257,7 +258,7 @@ func TestSealedRetain(t *testing.T) {
 	keep := backup.RetentionPolicy{KeepLast: 1, DropDamaged: true, DropUnfinished: true}
 
 	all, err := backup.ApplyRetentionPolicy(t.Context(), openErr, info.Host, keep)
-	requireKind(t, lifecycle.Precondition, err)
+	errtest.RequireKind(t, lifecycle.Precondition, err)
 	require.Equal(t, "nnn", formatRetentionResults(all))
 
 	before := maps.Clone(mem.objects)
@@ -272,5 +273,5 @@ func TestSealedRetain(t *testing.T) {
 
 	_, err = backup.ApplyRetentionPolicy(t.Context(),
 		&fakeSealerStore{memoryStore: mem, openErr: errors.New("vault is down")}, info.Host, keep)
-	requireKind(t, lifecycle.Internal, err)
+	errtest.RequireKind(t, lifecycle.Internal, err)
 }

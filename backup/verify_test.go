@@ -16,6 +16,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/backup/dirstore"
+	"github.com/ncnkit/lifecycle/internal/test/errtest"
 	"github.com/ncnkit/lifecycle/internal/test/level"
 )
 
@@ -37,25 +38,25 @@ func TestVerifyFindsDamage(t *testing.T) {
 					bad := bytes.Clone(good)
 					bad[i] ^= bit
 					store.objects[key] = bad
-					requireKind(t, lifecycle.Precondition, verify())
+					errtest.RequireKind(t, lifecycle.Precondition, verify())
 				}
 				store.objects[key] = good[:i]
-				requireKind(t, lifecycle.Precondition, verify())
+				errtest.RequireKind(t, lifecycle.Precondition, verify())
 				store.objects[key] = append(bytes.Clone(good[:i]), good[i+1:]...)
-				requireKind(t, lifecycle.Precondition, verify())
+				errtest.RequireKind(t, lifecycle.Precondition, verify())
 			}
 
 			// Append data. The fourth tail is a zstd frame that decoders skip.
 			for _, tail := range []string{"\x00", "x", "\n", "\x50\x2a\x4d\x18\x00\x00\x00\x00", string(good)} {
 				store.objects[key] = append(bytes.Clone(good), tail...)
-				requireKind(t, lifecycle.Precondition, verify())
+				errtest.RequireKind(t, lifecycle.Precondition, verify())
 			}
 
 			store.objects[key] = good
 			require.NoError(t, verify())
 
 			delete(store.objects, key)
-			requireKind(t, lifecycle.Precondition, verify())
+			errtest.RequireKind(t, lifecycle.Precondition, verify())
 			store.objects[key] = good
 		})
 	}
@@ -116,7 +117,7 @@ func TestVerifyReportsMismatch(t *testing.T) {
 
 			_, err := backup.Verify(t.Context(), store, prefix)
 
-			requireKind(t, lifecycle.Precondition, err)
+			errtest.RequireKind(t, lifecycle.Precondition, err)
 			require.ErrorContains(t, err, tt.text)
 			require.ErrorContains(t, err, "use another backup")
 		})
@@ -153,14 +154,14 @@ func TestVerifyManifest(t *testing.T) {
 
 			_, err := backup.Verify(t.Context(), store, prefix)
 
-			requireKind(t, lifecycle.Precondition, err)
+			errtest.RequireKind(t, lifecycle.Precondition, err)
 			require.ErrorContains(t, err, tt.text)
 		})
 	}
 
 	store.objects[prefix+manifestKey] = marshalManifest(t, good)
 	_, err := backup.Verify(t.Context(), store, prefix, backup.WithLimits(backup.Limits{MaxEntries: 2}))
-	requireKind(t, lifecycle.Precondition, err)
+	errtest.RequireKind(t, lifecycle.Precondition, err)
 	require.ErrorContains(t, err, "more than 2 entries")
 }
 
@@ -172,7 +173,7 @@ func TestVerifyUnavailable(t *testing.T) {
 		t.Run("while reading "+path.Base(key), func(t *testing.T) {
 			_, err := backup.Verify(t.Context(), disconnectingStore{store, key}, prefix)
 
-			requireKind(t, lifecycle.Unavailable, err)
+			errtest.RequireKind(t, lifecycle.Unavailable, err)
 			require.ErrorContains(t, err, "connection reset")
 		})
 	}
@@ -180,7 +181,7 @@ func TestVerifyUnavailable(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	_, err := backup.Verify(ctx, store, prefix)
-	requireKind(t, lifecycle.Canceled, err)
+	errtest.RequireKind(t, lifecycle.Canceled, err)
 }
 
 // disconnectingStore is a store that loses the connection in the middle of one object.

@@ -23,6 +23,7 @@ import (
 	"github.com/ncnkit/lifecycle/backup/agecrypt"
 	"github.com/ncnkit/lifecycle/backup/backuptest"
 	"github.com/ncnkit/lifecycle/backup/dirstore"
+	"github.com/ncnkit/lifecycle/internal/test/errtest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -73,12 +74,6 @@ func writeTar(_ context.Context, w io.Writer) ([]string, error) {
 	}
 	_, err := io.WriteString(tw, content)
 	return nil, errors.Join(err, tw.Close())
-}
-
-func requireKind(t testing.TB, kind lifecycle.Kind, err error) {
-	t.Helper()
-	require.ErrorIs(t, err, kind)
-	require.Equal(t, kind, lifecycle.KindOf(err), "%v", err)
 }
 
 // readRawObject returns an object as it is on the disk.
@@ -249,12 +244,16 @@ func TestOpenErrors(t *testing.T) {
 			if tt.kind == "" {
 				require.NoError(t, err)
 			} else {
-				requireKind(t, tt.kind, err)
+				errtest.RequireKind(t, tt.kind, err)
 				require.ErrorContains(t, err, tt.text)
 			}
 
 			_, acceptErr := backup.Verify(t.Context(), store, prefix, backup.AcceptSealed())
-			require.Equal(t, tt.accepted, acceptErr == nil, "%v", acceptErr)
+			if tt.accepted {
+				require.NoError(t, acceptErr)
+			} else {
+				errtest.RequireKind(t, tt.kind, acceptErr)
+			}
 
 			for _, hidden := range []string{private, private[20:40], other, "hunter2", "QQQQ"} { // I13
 				require.NotContains(t, fmt.Sprintf("%v %+v %#v", err, err, acceptErr), hidden)
@@ -269,7 +268,7 @@ func TestOpenErrors(t *testing.T) {
 	require.NoError(t, err)
 
 	_, err = store.Sealer().Open(t.Context(), strings.NewReader(""), backup.Sealing{Algorithm: "gpg"})
-	requireKind(t, lifecycle.Precondition, err)
+	errtest.RequireKind(t, lifecycle.Precondition, err)
 	require.ErrorContains(t, err, `encrypted with "gpg"`)
 }
 
@@ -296,7 +295,7 @@ func TestInvalidConfig(t *testing.T) {
 			_, err := backup.Create(t.Context(), agecrypt.New(disk, agecrypt.Config{Recipients: recipients}), prefix,
 				info, writeTar)
 
-			requireKind(t, lifecycle.Invalid, err)
+			errtest.RequireKind(t, lifecycle.Invalid, err)
 			require.ErrorContains(t, err, "Recipients")
 			require.NotContains(t, err.Error(), private[16:])
 			objects, err := disk.List(t.Context(), "")
@@ -307,12 +306,12 @@ func TestInvalidConfig(t *testing.T) {
 
 	t.Run("nil store", func(t *testing.T) {
 		store := agecrypt.New(nil, agecrypt.Config{Recipients: []string{public}})
-		requireKind(t, lifecycle.Invalid, store.Put(t.Context(), "k", strings.NewReader("")))
-		requireKind(t, lifecycle.Invalid, store.Delete(t.Context(), "k"))
+		errtest.RequireKind(t, lifecycle.Invalid, store.Put(t.Context(), "k", strings.NewReader("")))
+		errtest.RequireKind(t, lifecycle.Invalid, store.Delete(t.Context(), "k"))
 		_, err = store.Get(t.Context(), "k")
-		requireKind(t, lifecycle.Invalid, err)
+		errtest.RequireKind(t, lifecycle.Invalid, err)
 		_, err = store.List(t.Context(), "")
-		requireKind(t, lifecycle.Invalid, err)
+		errtest.RequireKind(t, lifecycle.Invalid, err)
 	})
 }
 
@@ -339,15 +338,15 @@ func TestWrappedStoreNeverStoresPlaintext(t *testing.T) {
 	store := agecrypt.New(disk, agecrypt.Config{Recipients: []string{public}})
 
 	_, err := backup.Create(t.Context(), nonSealingWrapper{store}, prefix, info, writeTar)
-	requireKind(t, lifecycle.Precondition, err)
+	errtest.RequireKind(t, lifecycle.Precondition, err)
 	require.ErrorContains(t, err, "not encrypted")
 
 	for _, short := range []string{"", "age", "age-encryption.org/v2\n"} {
-		requireKind(t, lifecycle.Precondition, store.Put(t.Context(), archiveKey, strings.NewReader(short)))
+		errtest.RequireKind(t, lifecycle.Precondition, store.Put(t.Context(), archiveKey, strings.NewReader(short)))
 	}
 
 	broken := lifecycle.Unavailable.Errorf("gone")
-	requireKind(t, lifecycle.Unavailable, store.Put(t.Context(), archiveKey, errorReader{broken}))
+	errtest.RequireKind(t, lifecycle.Unavailable, store.Put(t.Context(), archiveKey, errorReader{broken}))
 
 	objects, err := disk.List(t.Context(), "")
 	require.NoError(t, err)
@@ -434,7 +433,7 @@ func FuzzOpen(f *testing.F) {
 	f.Fuzz(func(t *testing.T, data []byte) {
 		r, err := store.Sealer().Open(t.Context(), bytes.NewReader(data), sealing)
 		if err != nil {
-			requireKind(t, lifecycle.Precondition, err)
+			errtest.RequireKind(t, lifecycle.Precondition, err)
 			return
 		}
 		if got, err := io.ReadAll(r); err == nil {

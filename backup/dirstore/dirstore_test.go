@@ -17,17 +17,12 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup/backuptest"
 	"github.com/ncnkit/lifecycle/backup/dirstore"
+	"github.com/ncnkit/lifecycle/internal/test/errtest"
 )
 
 func TestConformance(t *testing.T) {
 	backuptest.Run(t.Context(), t, dirstore.New(dirstore.Config{Dir: filepath.Join(t.TempDir(), "a", "b")}),
 		backuptest.Config{})
-}
-
-func requireKind(t *testing.T, kind lifecycle.Kind, err error) {
-	t.Helper()
-	require.ErrorIs(t, err, kind)
-	require.Equal(t, kind, lifecycle.KindOf(err), "%v", err)
 }
 
 // listFileModes returns the files and modes under dir, directories included.
@@ -65,18 +60,18 @@ func TestNoDirectory(t *testing.T) {
 		store := dirstore.New(dirstore.Config{})
 
 		_, err := store.Get(t.Context(), "k")
-		requireKind(t, lifecycle.Invalid, err)
+		errtest.RequireKind(t, lifecycle.Invalid, err)
 		_, err = store.List(t.Context(), "")
-		requireKind(t, lifecycle.Invalid, err)
-		requireKind(t, lifecycle.Invalid, store.Put(t.Context(), "k", strings.NewReader("x")))
-		requireKind(t, lifecycle.Invalid, store.Delete(t.Context(), "k"))
+		errtest.RequireKind(t, lifecycle.Invalid, err)
+		errtest.RequireKind(t, lifecycle.Invalid, store.Put(t.Context(), "k", strings.NewReader("x")))
+		errtest.RequireKind(t, lifecycle.Invalid, store.Delete(t.Context(), "k"))
 	})
 
 	t.Run("Dir does not exist yet", func(t *testing.T) {
 		store := dirstore.New(dirstore.Config{Dir: filepath.Join(t.TempDir(), "not-yet")})
 
 		_, err := store.Get(t.Context(), "k")
-		requireKind(t, lifecycle.NotFound, err)
+		errtest.RequireKind(t, lifecycle.NotFound, err)
 		objects, err := store.List(t.Context(), "")
 		require.NoError(t, err)
 		require.Empty(t, objects)
@@ -89,7 +84,7 @@ func TestNoDirectory(t *testing.T) {
 
 		err := dirstore.New(dirstore.Config{Dir: file}).Put(t.Context(), "k", strings.NewReader(""))
 
-		requireKind(t, lifecycle.Unavailable, err)
+		errtest.RequireKind(t, lifecycle.Unavailable, err)
 	})
 }
 
@@ -129,7 +124,7 @@ func TestDiskFails(t *testing.T) {
 
 			err := store.Put(t.Context(), "d/k", strings.NewReader(strings.Repeat("x", 5000)))
 
-			requireKind(t, lifecycle.Unavailable, err)
+			errtest.RequireKind(t, lifecycle.Unavailable, err)
 			require.ErrorIs(t, err, tt.errno)
 			require.ErrorContains(t, err, tt.text)
 			require.Equal(t, map[string]string{".tmp": "drwx------"}, listFileModes(t, dir),
@@ -152,7 +147,7 @@ func TestReaderFails(t *testing.T) {
 		t.Run(err.Error(), func(t *testing.T) {
 			got := store.Put(t.Context(), "k", io.MultiReader(strings.NewReader("x"), errorReader{err}))
 
-			requireKind(t, kind, got)
+			errtest.RequireKind(t, kind, got)
 			require.ErrorIs(t, got, err)
 		})
 	}
@@ -200,10 +195,11 @@ func TestForeignFiles(t *testing.T) {
 
 	for _, key := range []string{"link", "fifo", "out"} {
 		_, err = store.Get(t.Context(), key)
-		requireKind(t, lifecycle.NotFound, err)
-		requireKind(t, lifecycle.Conflict, store.Put(t.Context(), key, strings.NewReader("x")))
+		errtest.RequireKind(t, lifecycle.NotFound, err)
+		errtest.RequireKind(t, lifecycle.Conflict, store.Put(t.Context(), key, strings.NewReader("x")))
 	}
 
+	// The store does not follow a link out of its directory.
 	_, err = store.Get(t.Context(), "out/f")
 	require.Error(t, err)
 	require.Error(t, store.Put(t.Context(), "out/g", strings.NewReader("x")))
@@ -216,9 +212,9 @@ func TestKeyRunsThroughObject(t *testing.T) {
 	store := dirstore.New(dirstore.Config{Dir: t.TempDir()})
 	require.NoError(t, store.Put(t.Context(), "a", strings.NewReader("x")))
 
-	requireKind(t, lifecycle.Conflict, store.Put(t.Context(), "a/b", strings.NewReader("x")))
+	errtest.RequireKind(t, lifecycle.Conflict, store.Put(t.Context(), "a/b", strings.NewReader("x")))
 	_, err := store.Get(t.Context(), "a/b")
-	requireKind(t, lifecycle.NotFound, err)
+	errtest.RequireKind(t, lifecycle.NotFound, err)
 	require.NoError(t, store.Delete(t.Context(), "a/b"))
 
 	objects, err := store.List(t.Context(), "a/")

@@ -21,6 +21,7 @@ import (
 	"github.com/ncnkit/lifecycle/backup/backuptest"
 	"github.com/ncnkit/lifecycle/backup/s3store"
 	"github.com/ncnkit/lifecycle/internal/s3client"
+	"github.com/ncnkit/lifecycle/internal/test/errtest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -78,8 +79,7 @@ func newStoreAndServer(t *testing.T, d dialect) (*s3store.Store, *fakeS3) {
 // requireKind checks the kind of an error, and that it does not leak the secret key.
 func requireKind(t *testing.T, kind lifecycle.Kind, err error) {
 	t.Helper()
-	require.Error(t, err)
-	require.Equal(t, string(kind), string(lifecycle.KindOf(err)), "%v", err)
+	errtest.RequireKind(t, kind, err)
 	require.NotContains(t, err.Error(), canary)
 }
 
@@ -148,9 +148,16 @@ func TestStoreWorksBehindAProxyThatChangesAcceptEncoding(t *testing.T) {
 // Fault row 27: some servers reject the checksums of newer clients, so none are sent. Every body
 // still has a digest: the signed SHA-256 over HTTP, and Content-MD5 over TLS.
 func TestRow27NoTrailers(t *testing.T) {
-	for scheme, secure := range map[string]bool{"http": false, "https": true} {
+	tests := map[string]struct {
+		usesTLS             bool
+		wantSHA256, wantMD5 string // patterns for the headers
+	}{
+		"http":  {wantSHA256: `^[0-9a-f]{64}$`, wantMD5: `^$`},
+		"https": {usesTLS: true, wantSHA256: `^UNSIGNED-PAYLOAD$`, wantMD5: `.+`},
+	}
+	for scheme, tt := range tests {
 		t.Run(scheme, func(t *testing.T) {
-			srv := newFakeS3(t, dialect{usesTLS: secure})
+			srv := newFakeS3(t, dialect{usesTLS: tt.usesTLS})
 			cfg := newTestConfig(t, srv)
 			cfg.Owner = "123456789012"
 			store := newFastRetryStore(cfg)
@@ -166,8 +173,8 @@ func TestRow27NoTrailers(t *testing.T) {
 				require.Equal(t, cfg.Owner, r.Header.Get("X-Amz-Expected-Bucket-Owner"))
 				if r.Method == http.MethodPut {
 					bodies++
-					require.Equal(t, secure, r.Header.Get("X-Amz-Content-Sha256") == "UNSIGNED-PAYLOAD")
-					require.Equal(t, secure, r.Header.Get("Content-Md5") != "")
+					require.Regexp(t, tt.wantSHA256, r.Header.Get("X-Amz-Content-Sha256"))
+					require.Regexp(t, tt.wantMD5, r.Header.Get("Content-Md5"))
 				}
 			}
 			require.Equal(t, 5, bodies, "a probe, an object, and three parts")
@@ -377,7 +384,7 @@ func TestSlowReader(t *testing.T) {
 		defer body.Close()
 
 		for range 10 {
-			time.Sleep(time.Hour)
+			time.Sleep(time.Hour) // a caller that reads slowly is not a stalled server
 			_, err := io.ReadFull(body, make([]byte, 1))
 			require.NoError(t, err)
 		}
