@@ -210,31 +210,40 @@ func TestRequestsThatBypassTheHandlerHoldNoConnection(t *testing.T) {
 }
 
 func TestServeEndsWithItsContextOrListener(t *testing.T) {
-	for name, listenerFails := range map[string]bool{"context ends": false, "listener fails": true} {
-		t.Run(name, func(t *testing.T) {
-			var audit auditLog
-			s := bootsrv.New(bootsrv.Config{Content: coreFiles(), Audit: audit.recordFetch})
-			listener, err := net.Listen("tcp", "127.0.0.1:0")
-			require.NoError(t, err)
-			ctx, cancel := context.WithCancel(t.Context())
-			defer cancel()
-			ended := make(chan error)
-			go func() { ended <- s.Serve(ctx, listener) }()
+	// serveOneRequest starts a server, sends it a request, and leaves it running.
+	serveOneRequest := func(ctx context.Context, t *testing.T, audit *auditLog) (net.Listener, <-chan error) {
+		s := bootsrv.New(bootsrv.Config{Content: coreFiles(), Audit: audit.recordFetch})
+		listener, err := net.Listen("tcp", "127.0.0.1:0")
+		require.NoError(t, err)
+		ended := make(chan error)
+		go func() { ended <- s.Serve(ctx, listener) }()
 
-			client := http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
-			resp, err := client.Get("http://" + listener.Addr().String() + "/kickstart/raw.ks")
-			require.NoError(t, err)
-			require.NoError(t, resp.Body.Close())
-
-			if listenerFails {
-				require.NoError(t, listener.Close())
-				require.ErrorIs(t, <-ended, net.ErrClosed)
-			} else {
-				cancel()
-				require.NoError(t, <-ended)
-				require.Error(t, listener.Close(), "Serve has closed it")
-			}
-			require.Len(t, audit.recordedFetches(), 1, "the audit is complete")
-		})
+		client := http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
+		resp, err := client.Get("http://" + listener.Addr().String() + "/kickstart/raw.ks")
+		require.NoError(t, err)
+		require.NoError(t, resp.Body.Close())
+		return listener, ended
 	}
+
+	t.Run("context ends", func(t *testing.T) {
+		var audit auditLog
+		ctx, cancel := context.WithCancel(t.Context())
+		listener, ended := serveOneRequest(ctx, t, &audit)
+
+		cancel()
+
+		require.NoError(t, <-ended)
+		require.ErrorIs(t, listener.Close(), net.ErrClosed, "Serve has closed it")
+		require.Len(t, audit.recordedFetches(), 1, "the audit is complete")
+	})
+
+	t.Run("listener fails", func(t *testing.T) {
+		var audit auditLog
+		listener, ended := serveOneRequest(t.Context(), t, &audit)
+
+		require.NoError(t, listener.Close())
+
+		require.ErrorIs(t, <-ended, net.ErrClosed)
+		require.Len(t, audit.recordedFetches(), 1, "the audit is complete")
+	})
 }

@@ -28,31 +28,32 @@ func TestExplain(t *testing.T) {
 			Path, Source string
 			Status       int
 			Bytes        int64
+			HasETag      bool
 		}
 		var got []line
 		for _, s := range e.Served {
-			if s.Path != "/install/client/installer" {
-				got = append(got, line{s.Path, s.Source, s.Status, s.Bytes})
-			} else {
+			if s.Path == "/install/client/installer" { // its size changes with the script
 				require.Equal(t, 200, s.Status)
+				require.NotEmpty(t, s.ETag)
+				continue
 			}
-			isFromMemory := s.Status == 200 && s.Path != "/ignition/bin"
-			require.Equal(t, isFromMemory, s.ETag != "", s.Path)
+			got = append(got, line{s.Path, s.Source, s.Status, s.Bytes, s.ETag != ""})
 		}
 
+		const withETag, noETag = true, false // only responses from memory have one
 		require.Empty(t, cmp.Diff([]line{
-			{"/ztp/script", "kickstarts/good.sh", 200, 44},
-			{"/ignition/bin", "", 200, 3},
-			{"/ignition/u1", "kickstarts/node.ign.tmpl", 200, 9},
-			{"/kickstart/bad.ign", "kickstarts/bad.ign", 200, 3},
-			{"/kickstart/bad.sh", "kickstarts/bad.sh", 200, 7},
-			{"/kickstart/broken", "kickstarts/broken.tmpl", 503, 0},
-			{"/kickstart/dos.ks", "kickstarts/dos.ks", 200, 3},
-			{"/kickstart/good.sh", "kickstarts/good.sh", 200, 44},
-			{"/kickstart/node.ign", "kickstarts/node.ign.tmpl", 200, 9},
-			{"/kickstart/plain.ign", "kickstarts/plain.ign", 200, 2},
-			{"/kickstart/two.ks", "kickstarts/two.ks", 200, 5},
-			{"/install/head/cw-install", "install/cw-install", 404, 0},
+			{"/ztp/script", "kickstarts/good.sh", 200, 44, withETag},
+			{"/ignition/bin", "", 200, 3, noETag},
+			{"/ignition/u1", "kickstarts/node.ign.tmpl", 200, 9, withETag},
+			{"/kickstart/bad.ign", "kickstarts/bad.ign", 200, 3, withETag},
+			{"/kickstart/bad.sh", "kickstarts/bad.sh", 200, 7, withETag},
+			{"/kickstart/broken", "kickstarts/broken.tmpl", 503, 0, noETag},
+			{"/kickstart/dos.ks", "kickstarts/dos.ks", 200, 3, withETag},
+			{"/kickstart/good.sh", "kickstarts/good.sh", 200, 44, withETag},
+			{"/kickstart/node.ign", "kickstarts/node.ign.tmpl", 200, 9, withETag},
+			{"/kickstart/plain.ign", "kickstarts/plain.ign", 200, 2, withETag},
+			{"/kickstart/two.ks", "kickstarts/two.ks", 200, 5, withETag},
+			{"/install/head/cw-install", "install/cw-install", 404, 0, noETag},
 		}, got))
 	})
 

@@ -84,7 +84,7 @@ func TestFilesThatAreBeingWrittenAreNotServed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		srv := newCoreServer(t, nil)
 		requireResponse(t, srv.get("10.0.0.1", "/kickstart/raw.ks"), 200, "raw text")
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour) // the cached copy is due for a check
 
 		for _, part := range []string{"", "clearpart", "clearpart --drives=sda"} {
 			srv.files.setFile("kickstarts/raw.ks", part)
@@ -94,7 +94,7 @@ func TestFilesThatAreBeingWrittenAreNotServed(t *testing.T) {
 			}
 		}
 
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour) // the file has stopped changing
 		requireResponse(t, srv.get("10.0.0.1", "/kickstart/raw.ks"), 200, "clearpart --drives=sda")
 	})
 }
@@ -138,7 +138,7 @@ func TestFilesStayAvailableDuringReplacement(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		srv := newCoreServer(t, nil)
 		requireResponse(t, srv.get("10.0.0.1", "/kickstart/raw.ks"), 200, "raw text")
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour) // the cached copy is due for a check
 
 		srv.files.removeFile("kickstarts/raw.ks")
 		time.AfterFunc(time.Millisecond, func() {
@@ -147,7 +147,7 @@ func TestFilesStayAvailableDuringReplacement(t *testing.T) {
 		})
 
 		requireResponse(t, srv.get("10.0.0.1", "/kickstart/raw.ks"), 200, "raw text")
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute) // the new file has stopped changing
 		requireResponse(t, srv.get("10.0.0.1", "/kickstart/raw.ks"), 200, "new text")
 	})
 }
@@ -158,7 +158,7 @@ func TestFilesInMemoryOutliveTheirStore(t *testing.T) {
 		requireResponse(t, srv.get("10.0.0.1", "/kickstart/raw.ks"), 200, "raw text")
 
 		srv.files.setError(errors.New("input/output error"))
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour) // the cached copy is due for a check
 		requireResponse(t, srv.get("10.0.0.1", "/kickstart/raw.ks"), 200, "raw text")
 		require.Equal(t, 503, srv.get("10.0.0.1", "/kickstart/host.ks").Code)
 
@@ -228,11 +228,11 @@ func TestTruncatedReadKeepsCachedFile(t *testing.T) {
 
 		content.setFile("kickstarts/raw.ks", "another text")
 		content.broken = true
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute) // until the server reads the file again
 		requireResponse(t, srv.get("10.0.0.1", "/kickstart/raw.ks"), 200, "raw text")
 
 		content.broken = false
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute) // until the server reads the file again
 		requireResponse(t, srv.get("10.0.0.1", "/kickstart/raw.ks"), 200, "another text")
 	})
 }

@@ -108,7 +108,7 @@ func TestIgnitionFromRemoteSource(t *testing.T) {
 			"the node retries until an administrator fixes the URL")
 
 		source.text = "now {{.name}}"
-		time.Sleep(2 * time.Minute)
+		time.Sleep(2 * time.Minute) // the cached config expires, as in each wait below
 		requireResponse(t, srv.get("10.0.0.1", "/ignition/u1"), 200, "translated: now n1")
 
 		// A broken config does not replace the last valid one.

@@ -183,9 +183,7 @@ func TestLint(t *testing.T) {
 		"warning: ignition/aarch64/ignition: nodes without their own Ignition binary cannot download one: there is " +
 			"no file ignition/aarch64/ignition",
 	}
-	for _, want := range wantFindings {
-		require.Contains(t, got, want)
-	}
+	require.Subset(t, got, wantFindings)
 
 	all := fmt.Sprintf("%q", got)
 	require.Contains(t, all, `kickstarts/bad.ign is not JSON (bad-config)`)
@@ -197,7 +195,9 @@ func TestLint(t *testing.T) {
 	require.NotContains(t, all, "good")
 
 	for i := 1; i < len(found); i++ {
-		require.False(t, found[i].Severe && !found[i-1].Severe, "severe ones come first")
+		if found[i].Severe {
+			require.True(t, found[i-1].Severe, "an error follows a warning: %s", found[i])
+		}
 	}
 }
 

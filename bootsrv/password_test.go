@@ -151,7 +151,7 @@ func TestPasswordRate(t *testing.T) {
 		require.Equal(t, 5, checks)
 		require.Equal(t, 401, guess("10.0.0.2").Code, "other clients are not affected")
 
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute) // the client earns one more attempt
 		require.Equal(t, 401, guess("10.0.0.1").Code)
 		require.Equal(t, 429, guess("10.0.0.1").Code)
 

@@ -157,7 +157,7 @@ func TestRemoteServesStaleWhenSourceFails(t *testing.T) {
 				get.requireServed(t, remoteURL, "one")
 
 				s.setResponse("", failure, 0)
-				time.Sleep(2 * time.Minute)
+				time.Sleep(2 * time.Minute) // past RemoteTTL
 				require.Contains(t, get.requireServed(t, remoteURL, "one"), "a config 2m0s old is served")
 				require.Equal(t, 2, s.fetchCount())
 
@@ -177,7 +177,7 @@ func TestRemoteServesStaleWhenSourceFails(t *testing.T) {
 
 				// The source works again.
 				s.setResponse("two", nil, 0)
-				time.Sleep(time.Minute)
+				time.Sleep(time.Minute) // until the next retry is due
 				get.requireServed(t, remoteURL, "one")
 				synctest.Wait()
 				require.Empty(t, get.requireServed(t, remoteURL, "two"))
@@ -206,7 +206,7 @@ func TestRemoteServesStaleWhileSourceHangs(t *testing.T) {
 		}
 
 		s.setResponse("", errors.New("no route"), time.Hour)
-		time.Sleep(2 * time.Minute)
+		time.Sleep(2 * time.Minute) // the cached configs expire
 
 		var wg sync.WaitGroup
 		for i := range nodes {
@@ -229,7 +229,7 @@ func TestRemoteNotFoundIsAResponse(t *testing.T) {
 		get.requireServed(t, remoteURL, "one")
 
 		s.setResponse("", lifecycle.NotFound.Errorf("gone"), 0)
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute) // the cached config expires
 
 		get.requireFailure(t, remoteURL, lifecycle.NotFound)
 	})

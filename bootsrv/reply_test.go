@@ -223,7 +223,7 @@ func TestDeadlinesDoNotOutliveTheRequest(t *testing.T) {
 		mux := http.NewServeMux()
 		mux.Handle("/", srv)
 		mux.HandleFunc("/slow", func(w http.ResponseWriter, _ *http.Request) {
-			time.Sleep(time.Hour)
+			time.Sleep(time.Hour) // past any deadline of the previous request
 			_, _ = io.WriteString(w, "late")
 		})
 		l := serveOnPipes(t, &http.Server{Handler: mux, ReadHeaderTimeout: time.Minute})

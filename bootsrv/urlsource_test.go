@@ -23,6 +23,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bootsrv"
+	"github.com/ncnkit/lifecycle/internal/test/errtest"
 )
 
 var loopback = []netip.Prefix{netip.MustParsePrefix("127.0.0.1/32")}
@@ -70,8 +71,7 @@ func (s *configServer) fetchURL(t *testing.T, url string) (string, string, error
 // requireKind expects an error of the given kind that does not leak the canary.
 func requireKind(t *testing.T, kind lifecycle.Kind, err error) {
 	t.Helper()
-	require.Error(t, err)
-	require.Equal(t, string(kind), string(lifecycle.KindOf(err)), "%v", err)
+	errtest.RequireKind(t, kind, err)
 	require.NotContains(t, err.Error(), canary)
 }
 

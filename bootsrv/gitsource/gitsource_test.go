@@ -28,6 +28,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bootsrv"
 	"github.com/ncnkit/lifecycle/bootsrv/gitsource"
+	"github.com/ncnkit/lifecycle/internal/test/errtest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -66,8 +67,7 @@ func fetchString(t *testing.T, cfg gitsource.Config, url string) (string, string
 // requireKind expects an error of the given kind that does not leak the canary.
 func requireKind(t *testing.T, kind lifecycle.Kind, err error) {
 	t.Helper()
-	require.Error(t, err)
-	require.Equal(t, string(kind), string(lifecycle.KindOf(err)), "%v", err)
+	errtest.RequireKind(t, kind, err)
 	require.NotContains(t, err.Error(), canary)
 }
 
@@ -212,11 +212,12 @@ func TestFetchIsShallow(t *testing.T) {
 func TestFetchEmptyRepository(t *testing.T) {
 	r := newTestRepo(t)
 	r.setConfig("lifecycle", "x", "y")
-	for name, h := range r.httpHandlers() {
+	handlers := r.httpHandlers()
+	advertiseNoRefs := func(w io.Writer) { _ = pktline.NewEncoder(w).Flush() }
+	handlers["in process"] = newSmartHTTPHandler(advertiseNoRefs, nil)
+
+	for name, h := range handlers {
 		t.Run(name, func(t *testing.T) {
-			if name == "in process" {
-				h = newSmartHTTPHandler(func(w io.Writer) { _ = pktline.NewEncoder(w).Flush() }, nil)
-			}
 			srv := startServer(t, h)
 
 			_, _, err := fetchString(t, newTestConfig(srv), repoURL(srv, "//f"))

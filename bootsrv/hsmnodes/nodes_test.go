@@ -325,7 +325,7 @@ func TestRun(t *testing.T) {
 		require.Len(t, listNodes(t, nodes), 3)
 
 		h.updateLocked(func(h *fakeHSM) { h.components = `{"ID":"x1"}` })
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute) // until the next reload
 		synctest.Wait()
 		require.Len(t, listNodes(t, nodes), 1)
 

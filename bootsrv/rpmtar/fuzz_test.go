@@ -39,10 +39,11 @@ func assertConvertInvariants(t *testing.T, rpm []byte) {
 		require.NoError(t, err)
 
 		name := strings.TrimSuffix(h.Name, "/")
-		require.True(t, name == "." || filepath.IsLocal(name), "%q", name)
+		require.True(t, filepath.IsLocal(name), "%q", name)
 		for dir := filepath.Dir(name); dir != "."; dir = filepath.Dir(dir) {
-			kind, exists := kinds[dir]
-			require.True(t, !exists || kind == tar.TypeDir, "%q is below %q", name, dir)
+			if kind, exists := kinds[dir]; exists {
+				require.Equal(t, byte(tar.TypeDir), kind, "%q is below %q", name, dir)
+			}
 		}
 		require.NotContains(t, kinds, name)
 		kinds[name] = h.Typeflag

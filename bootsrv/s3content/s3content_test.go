@@ -25,6 +25,7 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv"
 	"github.com/ncnkit/lifecycle/bootsrv/bootsrvtest"
 	"github.com/ncnkit/lifecycle/bootsrv/s3content"
+	"github.com/ncnkit/lifecycle/internal/test/errtest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -68,8 +69,7 @@ func readFile(t *testing.T, c bootsrv.Content, name string) (string, string) {
 // requireKind expects an error of the given kind that does not leak the canary.
 func requireKind(t *testing.T, kind lifecycle.Kind, err error) {
 	t.Helper()
-	require.Error(t, err)
-	require.Equal(t, string(kind), string(lifecycle.KindOf(err)), "%v", err)
+	errtest.RequireKind(t, kind, err)
 	require.NotContains(t, err.Error(), canary)
 }
 
