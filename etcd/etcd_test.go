@@ -44,8 +44,12 @@ func TestConformance(t *testing.T) {
 
 // The fault tolerance agrees with measurements on real etcd.
 func TestToleranceTable(t *testing.T) {
-	tests := []struct{ voters, allUp, oneRemoved, oneJoining int }{
-		{voters: 2, allUp: 0, oneRemoved: 0, oneJoining: -1},
+	tests := []struct {
+		voters                        int
+		allUp, oneRemoved, oneJoining int // how many more voters may fail
+		wantLeaveErr                  error
+	}{
+		{voters: 2, allUp: 0, oneRemoved: 0, oneJoining: -1, wantLeaveErr: lifecycle.Precondition},
 		{voters: 3, allUp: 1, oneRemoved: 0, oneJoining: 0},
 		{voters: 4, allUp: 1, oneRemoved: 1, oneJoining: 0},
 		{voters: 5, allUp: 2, oneRemoved: 1, oneJoining: 1},
@@ -62,12 +66,11 @@ func TestToleranceTable(t *testing.T) {
 			require.Equal(t, tt.oneRemoved, etcd.FaultTolerance(removed))
 			require.Equal(t, tt.oneJoining, etcd.FaultTolerance(joining))
 
-			now, while := etcd.PredictTolerance(members, members)
-			require.Equal(t, tt.allUp, now)
-			require.Equal(t, slices.Repeat([]int{tt.oneJoining}, tt.voters), while)
+			current, duringRebuild := etcd.PredictTolerance(members, members)
+			require.Equal(t, tt.allUp, current)
+			require.Equal(t, slices.Repeat([]int{tt.oneJoining}, tt.voters), duringRebuild)
 
-			keepsQuorum := tt.oneJoining >= 0
-			require.Equal(t, keepsQuorum, etcd.CheckCanLeave(members, members[0]) == nil)
+			require.ErrorIs(t, etcd.CheckCanLeave(members, members[0]), tt.wantLeaveErr)
 		})
 	}
 }
@@ -135,7 +138,10 @@ func TestRandomMembers(t *testing.T) {
 		rejoining := slices.Concat(members[1:], []etcd.Member{{Peer: m.Peer}})
 		require.GreaterOrEqual(t, bruteForceTolerance(rejoining), 0, "%+v", members)
 		for _, other := range members[1:] {
-			require.True(t, other.Healthy && other.Name != "" && !other.Learner && other.Peer != m.Peer, "%+v", members)
+			require.True(t, other.Healthy, "%+v", members)
+			require.NotEmpty(t, other.Name, "%+v", members)
+			require.False(t, other.Learner, "%+v", members)
+			require.NotEqual(t, m.Peer, other.Peer, "%+v", members)
 		}
 	}
 
@@ -272,8 +278,8 @@ func TestLostResponses(t *testing.T) {
 			t.Run(fmt.Sprintf("%s, effect %v", call, takesEffect), func(t *testing.T) {
 				withThreeMembers(t, func(t *testing.T, cluster *memetcd.Cluster, members []etcd.Member) {
 					lost := 0
-					cluster.Hook = func(_ context.Context, now memetcd.Call, effect func() error) error {
-						if now != call || lost == 2 {
+					cluster.Hook = func(_ context.Context, current memetcd.Call, effect func() error) error {
+						if current != call || lost == 2 {
 							return effect()
 						}
 						lost++
@@ -337,8 +343,11 @@ func TestRemoveAndAddResumeAfterACrash(t *testing.T) {
 				stop := func(context.Context) error { return call(func() error { return cluster.Erase("ncn-m002") }) }
 
 				_, err := replaceMember(ctx, cluster, members[1], stop)
-				isComplete := crashingCall == calls && takesEffect
-				require.Equal(t, isComplete, err == nil, "%v", err)
+				if crashingCall == calls && takesEffect {
+					require.NoError(t, err, "the crash came after the last call")
+				} else {
+					require.Error(t, err)
+				}
 
 				joined, err := replaceMember(t.Context(), cluster, members[1], stop)
 				require.NoError(t, err)
@@ -459,9 +468,18 @@ func TestInvalidArguments(t *testing.T) {
 }
 
 func TestCheckSnapshot(t *testing.T) {
-	for _, pages := range []int{0, 1, 8, 300} {
-		t.Run(fmt.Sprint(pages, " pages"), func(t *testing.T) {
-			data := bytes.Repeat([]byte("0123456789abcdef"), pages*512/16)
+	tests := map[string]struct {
+		pages   int
+		wantErr error
+	}{
+		"empty database": {pages: 0, wantErr: lifecycle.Invalid},
+		"1 page":         {pages: 1},
+		"8 pages":        {pages: 8},
+		"300 pages":      {pages: 300},
+	}
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			data := bytes.Repeat([]byte("0123456789abcdef"), tt.pages*512/16)
 			sum := sha256.Sum256(data)
 			whole := string(data) + string(sum[:])
 
@@ -471,7 +489,7 @@ func TestCheckSnapshot(t *testing.T) {
 			}
 			for _, r := range readers {
 				size, err := etcd.VerifySnapshotChecksum(r)
-				require.Equal(t, pages > 0, err == nil, "only an empty database is refused: %v", err)
+				require.ErrorIs(t, err, tt.wantErr)
 				require.EqualValues(t, len(whole), size)
 			}
 
