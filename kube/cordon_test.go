@@ -66,7 +66,7 @@ func TestCordonAndUncordon(t *testing.T) {
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			call := func(change func(context.Context, kube.API, string, ...kube.Option) error) (state, int, error) {
+			call := func(change func(context.Context, kube.API, string, ...kube.Option) error) (state, error) {
 				api := newStubAPI()
 				api.nodes[testNode].Unschedulable = tt.before.Cordoned
 				if tt.before.Mark != "" {
@@ -82,19 +82,25 @@ func TestCordonAndUncordon(t *testing.T) {
 				}
 
 				n := api.getNode(testNode)
-				require.Equal(t, tt.before.Mark != "", n.Annotations["other"] == "stays")
-				return state{n.Unschedulable, n.Annotations[cordonMarkKey]}, api.countCalls("patch"), err
+				after := state{n.Unschedulable, n.Annotations[cordonMarkKey]}
+				if tt.before.Mark != "" {
+					require.Equal(t, "stays", n.Annotations["other"])
+				}
+				if after == tt.before {
+					require.Zero(t, api.countCalls("patch"), "no write without a change")
+				} else {
+					require.Positive(t, api.countCalls("patch"))
+				}
+				return after, err
 			}
 
-			got, patches, err := call(kube.Cordon)
+			got, err := call(kube.Cordon)
 			require.Equal(t, tt.cordonErr, lifecycle.KindOf(err), "%v", err)
 			require.Empty(t, cmp.Diff(tt.afterCordon, got))
-			require.Equal(t, tt.before != got, patches > 0, "no write without a change")
 
-			got, patches, err = call(kube.Uncordon)
+			got, err = call(kube.Uncordon)
 			require.Equal(t, tt.uncordonErr, lifecycle.KindOf(err), "%v", err)
 			require.Empty(t, cmp.Diff(tt.afterUncordon, got))
-			require.Equal(t, tt.before != got, patches > 0)
 		})
 	}
 }
@@ -129,25 +135,32 @@ func TestStaleMarkDoesNotClaimForeignCordon(t *testing.T) {
 
 // AnyOwner undoes only cordons that this package made.
 func TestUncordonForAnyOwner(t *testing.T) {
-	ownersByMark := map[string]string{
-		"": "", "somebody": "", " 3": "", "r-2 7": "r-2", "root@ncn-m001 pid 7 0": "root@ncn-m001 pid 7",
+	tests := map[string]struct {
+		mark, wantOwner string
+		staysCordoned   bool
+	}{
+		"no mark":           {staysCordoned: true},
+		"no epoch":          {mark: "somebody", staysCordoned: true},
+		"no owner":          {mark: " 3", staysCordoned: true},
+		"another run":       {mark: "r-2 7", wantOwner: "r-2"},
+		"owner with spaces": {mark: "root@ncn-m001 pid 7 0", wantOwner: "root@ncn-m001 pid 7"},
 	}
-	for mark, want := range ownersByMark {
-		t.Run("mark="+mark, func(t *testing.T) {
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
 			api := newStubAPI()
 			n := api.nodes[testNode]
 			require.Empty(t, kube.CordonedBy(*n))
 			n.Unschedulable = true
-			if mark != "" {
-				n.Annotations = map[string]string{cordonMarkKey: mark}
+			if tt.mark != "" {
+				n.Annotations = map[string]string{cordonMarkKey: tt.mark}
 			}
-			require.Equal(t, want, kube.CordonedBy(*n), mark)
+			require.Equal(t, tt.wantOwner, kube.CordonedBy(*n))
 
 			require.NoError(t, runAsStep(t, func(ctx context.Context) error {
 				return kube.Uncordon(ctx, api, testNode, kube.AnyOwner())
 			}))
 
-			require.Equal(t, want == "", api.getNode(testNode).Unschedulable, mark)
+			require.Equal(t, tt.staysCordoned, api.getNode(testNode).Unschedulable)
 		})
 	}
 

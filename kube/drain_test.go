@@ -2,7 +2,6 @@ package kube_test
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -47,6 +46,17 @@ func TestDrainClassifiesPodsLikeKubectl(t *testing.T) {
 	unmanaged := withNamespaceRules(map[string]kube.Rule{"shop": {Unmanaged: true}})
 	rule := func(a kube.Action) kube.Option {
 		return withNamespaceRules(map[string]kube.Rule{"shop": {Action: a, Reason: "ops says so"}})
+	}
+
+	effects := map[kube.DrainBehavior]struct {
+		err                 error
+		evictions, podsLeft int
+		isCordoned          bool
+	}{
+		evict:  {evictions: 1, isCordoned: true},
+		skip:   {podsLeft: 1, isCordoned: true},
+		wait:   {isCordoned: true},
+		refuse: {err: lifecycle.Precondition, podsLeft: 1},
 	}
 
 	tests := map[string]struct {
@@ -104,11 +114,12 @@ func TestDrainClassifiesPodsLikeKubectl(t *testing.T) {
 				}
 				err = kube.Drain(t.Context(), api, testNode, opts...)
 
-				require.Equal(t, tt.want == refuse, errors.Is(err, lifecycle.Precondition), "%v", err)
-				require.Equal(t, tt.want == refuse, prediction.RefusalError() != nil)
-				require.Equal(t, tt.want == evict, api.countCalls("evict") == 1)
-				require.Equal(t, tt.want == evict || tt.want == wait, len(api.remainingPodNames()) == 0)
-				require.Equal(t, tt.want != refuse, api.getNode(testNode).Unschedulable)
+				want := effects[tt.want]
+				require.ErrorIs(t, err, want.err)
+				require.ErrorIs(t, prediction.RefusalError(), want.err)
+				require.Equal(t, want.evictions, api.countCalls("evict"))
+				require.Len(t, api.remainingPodNames(), want.podsLeft)
+				require.Equal(t, want.isCordoned, api.getNode(testNode).Unschedulable)
 				require.Zero(t, api.countCalls("delete"))
 			})
 		})
@@ -430,27 +441,35 @@ func TestPowerOffVerificationIsCheckedOncePerPoll(t *testing.T) {
 
 // An administrator's cordon is kept, whether the drain succeeds or fails (I8).
 func TestAdministratorsCordonStays(t *testing.T) {
-	for _, mark := range []string{"", "somebody 3"} {
-		for _, fails := range []bool{false, true} {
-			t.Run(fmt.Sprintf("mark=%s,fails=%t", mark, fails), func(t *testing.T) {
-				runInSynctest(t, func(t *testing.T) {
-					api := newStubAPI().addPods(newWebPods(2)...)
-					api.nodes[testNode].Unschedulable = true
-					if mark != "" {
-						api.nodes[testNode].Annotations = map[string]string{cordonMarkKey: mark}
-					}
-					api.isKubeletDown = fails
+	tests := map[string]struct {
+		mark          string
+		isKubeletDown bool
+		wantErr       error
+	}{
+		"no mark, drain succeeds":      {},
+		"no mark, drain fails":         {isKubeletDown: true, wantErr: lifecycle.Timeout},
+		"foreign mark, drain succeeds": {mark: "somebody 3"},
+		"foreign mark, drain fails":    {mark: "somebody 3", isKubeletDown: true, wantErr: lifecycle.Timeout},
+	}
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			runInSynctest(t, func(t *testing.T) {
+				api := newStubAPI().addPods(newWebPods(2)...)
+				api.nodes[testNode].Unschedulable = true
+				if tt.mark != "" {
+					api.nodes[testNode].Annotations = map[string]string{cordonMarkKey: tt.mark}
+				}
+				api.isKubeletDown = tt.isKubeletDown
 
-					err := kube.Drain(t.Context(), api, testNode, kube.WithTimeout(time.Minute))
-					require.Equal(t, fails, err != nil, "%v", err)
+				err := kube.Drain(t.Context(), api, testNode, kube.WithTimeout(time.Minute))
+				require.ErrorIs(t, err, tt.wantErr)
 
-					require.NoError(t, kube.Uncordon(t.Context(), api, testNode))
-					require.True(t, api.getNode(testNode).Unschedulable)
-					require.Equal(t, mark, api.getNode(testNode).Annotations[cordonMarkKey])
-					require.Zero(t, api.countCalls("patch"))
-				})
+				require.NoError(t, kube.Uncordon(t.Context(), api, testNode))
+				require.True(t, api.getNode(testNode).Unschedulable)
+				require.Equal(t, tt.mark, api.getNode(testNode).Annotations[cordonMarkKey])
+				require.Zero(t, api.countCalls("patch"))
 			})
-		}
+		})
 	}
 }
 
@@ -461,7 +480,7 @@ func TestEarlierCordonOfOursStays(t *testing.T) {
 		api.isKubeletDown = true
 		require.NoError(t, kube.Cordon(t.Context(), api, testNode))
 
-		require.Error(t, kube.Drain(t.Context(), api, testNode, kube.WithTimeout(time.Minute)))
+		require.ErrorIs(t, kube.Drain(t.Context(), api, testNode, kube.WithTimeout(time.Minute)), lifecycle.Timeout)
 
 		assertCordoned(t, api)
 	})
@@ -628,7 +647,7 @@ func TestPodThatToleratesTheCordon(t *testing.T) {
 			return false
 		}
 
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute) // so that the existing pods are older than the drain
 		began := time.Now()
 		lossy := kube.WithPolicy(kube.Policy{EmptyDir: true})
 		require.NoError(t, kube.Cordon(t.Context(), api, testNode)) // as a run does first

@@ -45,13 +45,14 @@ func TestPodThatMustFinishRefusesItsNode(t *testing.T) {
 
 				prediction, err := kube.PredictDrain(t.Context(), api, testNode, withBusyPodsFirst())
 				require.NoError(t, err)
-				require.Equal(t, tt.isRefused, prediction.RefusalError() != nil)
-
 				err = kube.Drain(t.Context(), api, testNode, withBusyPodsFirst())
+
 				if !tt.isRefused {
+					require.NoError(t, prediction.RefusalError())
 					require.NoError(t, err)
 					return
 				}
+				require.ErrorIs(t, prediction.RefusalError(), lifecycle.Precondition)
 				assertStuckError(t, err, lifecycle.Precondition)
 				assertNoWrites(t, api)
 			})

@@ -148,7 +148,11 @@ func TestPredictBudgets(t *testing.T) {
 			predicted := got.Pods[0]
 			require.Equal(t, tt.blocked, predicted.Blocked, predicted.Reason)
 			require.Equal(t, tt.action, predicted.Action)
-			require.Equal(t, tt.blocked, len(got.BlockedPods()) == 1)
+			if tt.blocked {
+				require.Len(t, got.BlockedPods(), 1)
+			} else {
+				require.Empty(t, got.BlockedPods())
+			}
 			if tt.blocked || tt.action == kube.BehaviorDelete {
 				require.NotEmpty(t, predicted.Reason)
 				require.Equal(t, tt.never, predicted.Budgets[0].NeverAllows)

@@ -82,7 +82,9 @@ func FuzzSelector(f *testing.F) {
 
 		require.NotEqual(t, match("In", list...), match("NotIn", list...))
 		require.NotEqual(t, match("Exists"), match("DoesNotExist"))
-		require.True(t, !match("In", list...) || match("Exists"), "In needs the label")
+		if match("In", list...) {
+			require.True(t, match("Exists"), "In needs the label")
+		}
 		require.Equal(t, match("In", list[0]),
 			(&kube.Selector{MatchLabels: map[string]string{key: list[0]}}).Matches(have))
 	})
@@ -104,11 +106,14 @@ func FuzzMark(f *testing.F) {
 
 		require.NoError(t, kube.Uncordon(t.Context(), api, testNode))
 
-		ours := !api.getNode(testNode).Unschedulable
-		epoch, begins := strings.CutPrefix(text, "lifecycle ")
-		require.Equal(t, ours, begins && isNumber(epoch), "%q", text)
-		list := kube.CordonedOrUnreadyNodes([]kube.Node{api.getNode(testNode)})
-		require.True(t, ours || list[0].By != "", "every cordon has an owner")
+		node := api.getNode(testNode)
+		epoch, hasOurName := strings.CutPrefix(text, "lifecycle ")
+		if hasOurName && isNumber(epoch) {
+			require.False(t, node.Unschedulable, "%q is our mark", text)
+			return
+		}
+		require.True(t, node.Unschedulable, "%q is a foreign mark", text)
+		require.NotEmpty(t, kube.CordonedOrUnreadyNodes([]kube.Node{node})[0].By, "every cordon has an owner")
 	})
 }
 

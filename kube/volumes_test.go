@@ -49,7 +49,7 @@ func TestAttachedVolumesIgnoresPodsThatStay(t *testing.T) {
 			attached(kube.WithPolicy(kube.Policy{Namespaces: map[string]kube.Rule{"db": {Action: kube.Skip}}})))
 
 		kubernetes.StopKubelet(testNode)
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour) // until the node's pods count as stranded
 		require.Empty(t, attached(kube.SkipStrandedPods()))
 
 		kubernetes.ChangePod(kube.PodRef{Namespace: "db", Name: "b"}, func(p *kube.Pod) { p.Phase = kube.Succeeded })

@@ -239,13 +239,21 @@ func TestNamespacedRoles(t *testing.T) {
 }
 
 func TestProbeNeedsItsRole(t *testing.T) {
-	for name, isBound := range map[string]bool{"bound": true, "not bound": false} {
+	tests := map[string]struct {
+		permissions []string // in the probe's namespace
+		wantErr     error
+		wantPod     bool
+	}{
+		"bound":     {permissions: rolePermissions(t, probeRole), wantPod: true},
+		"not bound": {wantErr: lifecycle.Denied},
+	}
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				everywhere := rolePermissions(t, clusterWideRole)
-				local := map[string][]string{"kube-system": rolePermissions(t, locksRole)}
-				if isBound {
-					local["lifecycle-probe"] = rolePermissions(t, probeRole)
+				local := map[string][]string{
+					"kube-system":     rolePermissions(t, locksRole),
+					"lifecycle-probe": tt.permissions,
 				}
 				allow := func(verb, group, resource, subresource, namespace string) bool {
 					permission := formatPermission(verb, group, path.Join(resource, subresource))
@@ -256,12 +264,12 @@ func TestProbeNeedsItsRole(t *testing.T) {
 				site.Kube = startAPIServer(t, fakekube.Config{Cluster: cluster, Allow: allow}).newClient(t)
 				spec := ncn.Spec{Checks: []ncn.Use{{Name: "new-pods"}}}
 
-				permission := ncn.CheckProbePermissions(t.Context(), site.Host("worker1"))
+				err := ncn.CheckProbePermissions(t.Context(), site.Host("worker1"))
 				require.NoError(t, ncn.Reboot(t.Context(), site.Host("worker1"), spec))
 
+				require.ErrorIs(t, err, tt.wantErr)
 				isCreation := func(call fakes.Call) bool { return call.Op == fakes.KubeCreatePod }
-				require.Equal(t, isBound, permission == nil, "%v", permission)
-				require.Equal(t, isBound, slices.ContainsFunc(cluster.Calls(), isCreation))
+				require.Equal(t, tt.wantPod, slices.ContainsFunc(cluster.Calls(), isCreation))
 			})
 		})
 	}
