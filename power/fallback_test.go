@@ -329,9 +329,9 @@ func TestFallbackPrefersLastWorkingController(t *testing.T) {
 		want := []string{"State by 1: unavailable", "State by 2: ", "State by 2: ", "State by 1: "}
 		require.Equal(t, want, fixture.attempts)
 
-		time.Sleep(9 * time.Minute)
+		time.Sleep(9 * time.Minute) // the second controller is still preferred
 		readState()
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute) // the preference expires after ten minutes
 		fixture.attempts = nil
 		readState()
 		require.Equal(t, []string{"State by 1: "}, fixture.attempts,
@@ -347,7 +347,7 @@ func TestFallbackPrefersLastWorkingController(t *testing.T) {
 // A transport that hangs leaves time for the next.
 func TestFallbackSplitsDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		fixture := newChainFixture(newMachineOn(), hangFirstCalls(powertest.State, many), nil)
+		fixture := newChainFixture(newMachineOn(), hangFirstCalls(powertest.State, allCalls), nil)
 		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 		defer cancel()
 		start := time.Now()

@@ -54,7 +54,7 @@ func hangFirstCalls(op powertest.Op, n int) hook {
 
 var errNoForce = lifecycle.Wrap(lifecycle.Precondition.Errorf("the node has pods"), node.Name)
 
-const many = 1 << 30 // more calls than any test makes
+const allCalls = 1 << 30 // more calls than any test makes
 
 func newMachineOn() *powertest.Machine  { return &powertest.Machine{Initial: power.On} }
 func newMachineOff() *powertest.Machine { return &powertest.Machine{} }
@@ -118,7 +118,7 @@ func TestVerbs(t *testing.T) {
 		{
 			name:    "ignored for ever: three commands, then Timeout",
 			machine: newMachineOn(),
-			hook:    ignoreFirstCommands(many),
+			hook:    ignoreFirstCommands(allCalls),
 			do:      power.TurnOff,
 			kind:    lifecycle.Timeout,
 			message: "waited 2m0s for the machine of the BMC at 10.1.0.7 to be off; last seen on, commands sent: 3",
@@ -163,7 +163,7 @@ func TestVerbs(t *testing.T) {
 		{
 			name:    "never reachable: nothing is sent",
 			machine: newMachineOff(),
-			hook:    failFirstCalls(powertest.State, many, withoutEffect, lifecycle.Unavailable),
+			hook:    failFirstCalls(powertest.State, allCalls, withoutEffect, lifecycle.Unavailable),
 			do:      power.TurnOn,
 			kind:    lifecycle.Timeout,
 			message: "it never reported its state, commands sent: 0: the State failed on purpose",
@@ -181,7 +181,7 @@ func TestVerbs(t *testing.T) {
 		{
 			name:    "wrong password ends at once",
 			machine: newMachineOff(),
-			hook:    failFirstCalls(powertest.State, many, withoutEffect, lifecycle.Unauthenticated),
+			hook:    failFirstCalls(powertest.State, allCalls, withoutEffect, lifecycle.Unauthenticated),
 			do:      power.TurnOn,
 			kind:    lifecycle.Unauthenticated,
 			atMost:  time.Nanosecond,
@@ -198,7 +198,7 @@ func TestVerbs(t *testing.T) {
 		{
 			name:    "denied",
 			machine: newMachineOn(),
-			hook:    failFirstCalls(powertest.Do, many, withoutEffect, lifecycle.Denied),
+			hook:    failFirstCalls(powertest.Do, allCalls, withoutEffect, lifecycle.Denied),
 			do:      power.TurnOff,
 			kind:    lifecycle.Denied,
 			sent:    actionList(power.ActionOff),
@@ -235,7 +235,7 @@ func TestVerbs(t *testing.T) {
 		{
 			name:    "soft first, force is refused",
 			machine: newMachineOn(),
-			hook:    ignoreFirstCommands(many),
+			hook:    ignoreFirstCommands(allCalls),
 			do: with(power.TurnOff, power.WithSoftShutdownFirst(time.Minute),
 				power.WithCheckBeforeForceOff(func(context.Context) error { return errNoForce })),
 			kind:  lifecycle.Precondition,
@@ -271,7 +271,7 @@ func TestVerbs(t *testing.T) {
 		{
 			name:    "cycle: never off, so never on",
 			machine: newMachineOn(),
-			hook:    ignoreFirstCommands(many),
+			hook:    ignoreFirstCommands(allCalls),
 			do:      power.Cycle,
 			kind:    lifecycle.Timeout,
 			sent:    actionList(power.ActionOff, power.ActionOff, power.ActionOff),
@@ -343,7 +343,7 @@ func TestInvalid(t *testing.T) {
 func TestCanceled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newMachineOn()
-		m.Hook = ignoreFirstCommands(many)
+		m.Hook = ignoreFirstCommands(allCalls)
 		ctx, cancel := context.WithCancel(t.Context())
 		time.AfterFunc(7*time.Second, cancel)
 		start := time.Now()
@@ -355,7 +355,7 @@ func TestCanceled(t *testing.T) {
 
 		ctx, cancel = context.WithCancel(t.Context())
 		time.AfterFunc(2*time.Second, cancel)
-		m.Hook = failFirstCalls(powertest.State, many, withoutEffect, lifecycle.Unavailable)
+		m.Hook = failFirstCalls(powertest.State, allCalls, withoutEffect, lifecycle.Unavailable)
 		require.ErrorIs(t, power.Cycle(ctx, m, node), lifecycle.Canceled, "nothing was sent yet")
 		require.Len(t, m.Calls(powertest.Do), 1)
 	})
@@ -385,7 +385,7 @@ func TestCycleTurnsOnAfterCancel(t *testing.T) {
 
 					err := power.Cycle(ctx, controllerVariants(m)[name], node)
 
-					time.Sleep(time.Minute)
+					time.Sleep(time.Minute) // let the last command take effect
 					state, _ := m.State(t.Context(), node)
 					require.Equal(t, power.On, state)
 					require.NoError(t, err)
@@ -414,7 +414,7 @@ func TestTurnOffDuringAnothersRestart(t *testing.T) {
 
 						require.NoError(t, power.TurnOff(t.Context(), controllerVariants(m)[name], node))
 
-						time.Sleep(time.Minute)
+						time.Sleep(time.Minute) // long enough for the restart to turn the machine on again
 						state, _ := m.State(t.Context(), node)
 						require.Equal(t, power.Off, state)
 					})
@@ -493,7 +493,7 @@ func TestSettleTime(t *testing.T) {
 func TestOptions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newMachineOff()
-		m.Hook = ignoreFirstCommands(many)
+		m.Hook = ignoreFirstCommands(allCalls)
 		start := time.Now()
 
 		err := power.TurnOn(t.Context(), m, node, power.WithTimeout(10*time.Second),
@@ -582,7 +582,7 @@ func TestSetBoot(t *testing.T) {
 		{
 			name:    "reading always fails",
 			want:    pxe,
-			hook:    failFirstCalls(powertest.Boot, many, withoutEffect, lifecycle.Unavailable),
+			hook:    failFirstCalls(powertest.Boot, allCalls, withoutEffect, lifecycle.Unavailable),
 			writes:  3,
 			kind:    lifecycle.Unavailable,
 			message: "the Boot failed on purpose",
@@ -590,7 +590,7 @@ func TestSetBoot(t *testing.T) {
 		{
 			name:   "refused",
 			want:   pxe,
-			hook:   failFirstCalls(powertest.SetBoot, many, withoutEffect, lifecycle.Denied),
+			hook:   failFirstCalls(powertest.SetBoot, allCalls, withoutEffect, lifecycle.Denied),
 			writes: 1,
 			kind:   lifecycle.Denied,
 		},
@@ -603,7 +603,7 @@ func TestSetBoot(t *testing.T) {
 		{
 			name:    "refused for ever",
 			want:    pxe,
-			hook:    failFirstCalls(powertest.SetBoot, many, withoutEffect, lifecycle.Precondition),
+			hook:    failFirstCalls(powertest.SetBoot, allCalls, withoutEffect, lifecycle.Precondition),
 			writes:  -1,
 			kind:    lifecycle.Timeout,
 			message: "the SetBoot failed on purpose",
@@ -611,7 +611,7 @@ func TestSetBoot(t *testing.T) {
 		{
 			name:   "never reachable",
 			want:   pxe,
-			hook:   failFirstCalls(powertest.SetBoot, many, withoutEffect, lifecycle.Unavailable),
+			hook:   failFirstCalls(powertest.SetBoot, allCalls, withoutEffect, lifecycle.Unavailable),
 			writes: -1,
 			kind:   lifecycle.Timeout,
 		},
@@ -694,6 +694,6 @@ func TestUnreachableBMCDoesNotConfirmThatTheMachineStayedOff(t *testing.T) {
 		}
 
 		require.NoError(t, turnOffWithBMCReachableFor(time.Hour))
-		require.Error(t, turnOffWithBMCReachableFor(3*time.Second))
+		require.ErrorIs(t, turnOffWithBMCReachableFor(3*time.Second), lifecycle.Timeout)
 	})
 }

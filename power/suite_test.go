@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"runtime"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -62,7 +63,8 @@ func TestSuiteChecksDeclaredDifferences(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				h := tt.known
-				h.Controller, h.BMC = tt.machine, node
+				h.Controller = tt.machine
+				h.BMC = node
 				powertest.Run(t, h)
 			})
 		})
@@ -120,13 +122,13 @@ func TestSuiteDetectsFaultyMachines(t *testing.T) {
 		{
 			name: "ignores commands",
 			want: "the machine is not on within 10s after on",
-			ctl:  &powertest.Machine{Hook: ignoreFirstCommands(many)},
+			ctl:  &powertest.Machine{Hook: ignoreFirstCommands(allCalls)},
 		},
 		{
 			name: "unreachable",
 			want: "State: the State failed on purpose",
 			ctl: &powertest.Machine{
-				Hook: failFirstCalls(powertest.State, many, withoutEffect, lifecycle.Unavailable),
+				Hook: failFirstCalls(powertest.State, allCalls, withoutEffect, lifecycle.Unavailable),
 			},
 		},
 		{
@@ -158,18 +160,16 @@ func TestSuiteDetectsFaultyMachines(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				r := &recordingTB{ctx: t.Context()}
+				recorder := &recordingTB{ctx: t.Context()}
 
-				done := make(chan struct{})
-				go func() {
-					defer close(done)
-					powertest.Run(r, powertest.Harness{
-						Controller: tt.ctl, BMC: node, PollInterval: time.Second,
-					})
-				}()
-				<-done
+				// The suite needs its own goroutine, because Fatalf ends it with runtime.Goexit.
+				var suite sync.WaitGroup
+				suite.Go(func() {
+					powertest.Run(recorder, powertest.Harness{Controller: tt.ctl, BMC: node, PollInterval: time.Second})
+				})
+				suite.Wait()
 
-				require.Contains(t, strings.Join(r.failures, "\n"), tt.want)
+				require.Contains(t, strings.Join(recorder.failures, "\n"), tt.want)
 			})
 		})
 	}

@@ -46,32 +46,43 @@ func (c *cachingCredentials) Invalidate(name string) {
 // When a cache in front of the vault returns an old password, the Controller clears it and gets the
 // new password.
 func TestStalePasswordIsInvalidated(t *testing.T) {
-	for when, isStaleAtStart := range map[string]bool{"at first": true, "later": false} {
-		t.Run(when, func(t *testing.T) {
-			cache := &cachingCredentials{cached: map[string]lifecycle.Credential{}}
-			f := newBMCFixture(t, &powertest.Machine{}, ipmi.Config{Credentials: cache})
-			cache.source = f.vault
-			rotate := f.prepareRotation(t, "canary-new")
-
-			synctest.Test(t, func(t *testing.T) {
-				old := lifecycle.Credential{Username: user, Password: lifecycle.NewSecret("canary-old")}
-				if !isStaleAtStart {
-					_, err := f.ctl.State(t.Context(), f.bmc)
-					require.NoError(t, err)
-					f.vault.lookups = 0
-					old = cache.cached["bmc/"+bmcName]
-					rotate()
-				}
-				cache.cached["bmc/"+bmcName] = old
-
-				_, err := f.ctl.State(t.Context(), f.bmc)
-
-				require.NoError(t, err)
-				require.Equal(t, []string{"bmc/" + bmcName}, cache.invalidated)
-				require.Equal(t, 1, f.vault.lookups)
-			})
-		})
+	setUp := func(t *testing.T) (*bmcFixture, *cachingCredentials) {
+		cache := &cachingCredentials{cached: map[string]lifecycle.Credential{}}
+		f := newBMCFixture(t, &powertest.Machine{}, ipmi.Config{Credentials: cache})
+		cache.source = f.vault
+		return f, cache
 	}
+
+	t.Run("stale at the first login", func(t *testing.T) {
+		f, cache := setUp(t)
+		cache.cached["bmc/"+bmcName] = lifecycle.Credential{Username: user, Password: lifecycle.NewSecret("canary-old")}
+
+		synctest.Test(t, func(t *testing.T) {
+			_, err := f.ctl.State(t.Context(), f.bmc)
+
+			require.NoError(t, err)
+			require.Equal(t, []string{"bmc/" + bmcName}, cache.invalidated)
+			require.Equal(t, 1, f.vault.lookups)
+		})
+	})
+
+	t.Run("rotated after a login", func(t *testing.T) {
+		f, cache := setUp(t)
+		rotate := f.prepareRotation(t, "canary-new")
+
+		synctest.Test(t, func(t *testing.T) {
+			_, err := f.ctl.State(t.Context(), f.bmc)
+			require.NoError(t, err)
+			f.vault.lookups = 0
+			rotate()
+
+			_, err = f.ctl.State(t.Context(), f.bmc)
+
+			require.NoError(t, err)
+			require.Equal(t, []string{"bmc/" + bmcName}, cache.invalidated)
+			require.Equal(t, 1, f.vault.lookups)
+		})
+	})
 }
 
 // prepareRotation starts a second BMC with a new password. rotate gives it the address of the first

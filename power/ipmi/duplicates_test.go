@@ -1,7 +1,6 @@
 package ipmi_test
 
 import (
-	"fmt"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -27,38 +26,48 @@ const (
 // A duplicate message breaks the setup of one session. The Controller retries once, and does not
 // report a wrong password: the BMC has proved in RAKP message 2 that it knows the password.
 func TestRepeatedSetup(t *testing.T) {
-	for _, message := range []byte{openSession, rakp1, rakp3} {
-		for name, always := range map[string]bool{"once": false, "always": true} {
-			t.Run(fmt.Sprintf("message %#x, %s", message, name), func(t *testing.T) {
-				var tries atomic.Int32
-				f := newBMCFixture(t, &powertest.Machine{Initial: power.On}, ipmi.Config{},
-					func(c *fakebmc.Config) { c.Sessions = 8 })
-				f.net.rule = func(p ipmirelay.Packet) ipmirelay.Verdict {
-					if p.ToBMC && p.Type == openSession {
-						tries.Add(1)
-					}
-					isAffected := always || p.Client == 1
-					if p.ToBMC && p.Type == message && isAffected {
-						return ipmirelay.Verdict{Duplicates: 1}
-					}
-					return ipmirelay.Verdict{}
+	tests := map[string]struct {
+		message        byte
+		inEverySession bool
+		wantFailure    bool
+	}{
+		"Open Session, once":   {message: openSession},
+		"Open Session, always": {message: openSession, inEverySession: true},
+		"RAKP 1, once":         {message: rakp1},
+		"RAKP 1, always":       {message: rakp1, inEverySession: true, wantFailure: true},
+		"RAKP 3, once":         {message: rakp3},
+		"RAKP 3, always":       {message: rakp3, inEverySession: true},
+	}
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			var tries atomic.Int32
+			f := newBMCFixture(t, &powertest.Machine{Initial: power.On}, ipmi.Config{},
+				func(c *fakebmc.Config) { c.Sessions = 8 })
+			f.net.rule = func(p ipmirelay.Packet) ipmirelay.Verdict {
+				if p.ToBMC && p.Type == openSession {
+					tries.Add(1)
 				}
+				isAffected := tt.inEverySession || p.Client == 1
+				if p.ToBMC && p.Type == tt.message && isAffected {
+					return ipmirelay.Verdict{Duplicates: 1}
+				}
+				return ipmirelay.Verdict{}
+			}
 
-				synctest.Test(t, func(t *testing.T) {
-					state, err := f.ctl.State(t.Context(), f.bmc)
+			synctest.Test(t, func(t *testing.T) {
+				state, err := f.ctl.State(t.Context(), f.bmc)
 
-					if always && message == rakp1 {
-						require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err), "%v", err)
-						require.ErrorContains(t, err, "accepted the password")
-					} else {
-						require.NoError(t, err)
-						require.Equal(t, power.On, state)
-					}
-					require.LessOrEqual(t, tries.Load(), int32(2), "a BMC may lock the user out")
-					require.Equal(t, 1, f.vault.lookups, "the credential is not asked for again")
-				})
+				if tt.wantFailure {
+					require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err), "%v", err)
+					require.ErrorContains(t, err, "accepted the password")
+				} else {
+					require.NoError(t, err)
+					require.Equal(t, power.On, state)
+				}
+				require.LessOrEqual(t, tries.Load(), int32(2), "a BMC may lock the user out")
+				require.Equal(t, 1, f.vault.lookups, "the credential is not asked for again")
 			})
-		}
+		})
 	}
 }
 

@@ -46,24 +46,28 @@ func (c *cachingCredentials) Invalidate(name string) {
 // When a cache in front of the vault returns an old password, the Controller clears it and gets the
 // new password.
 func TestStalePasswordIsInvalidated(t *testing.T) {
-	for when, isStaleAtStart := range map[string]bool{"at first": true, "later": false} {
+	tests := map[string]func(*testing.T, *bmcFixture, *cachingCredentials){
+		"stale at the first login": func(_ *testing.T, _ *bmcFixture, cache *cachingCredentials) {
+			old := lifecycle.Credential{Username: user, Password: lifecycle.NewSecret("canary-old")}
+			cache.cached["bmc/"+bmcName] = old
+		},
+		"rotated after a login": func(t *testing.T, f *bmcFixture, _ *cachingCredentials) {
+			_, err := f.ctl.State(t.Context(), f.bmc)
+			require.NoError(t, err)
+			f.vault.lookups = 0
+
+			rotated := lifecycle.Credential{Username: user, Password: lifecycle.NewSecret("canary-new")}
+			f.vault.respond = func(int) (lifecycle.Credential, error) { return rotated, nil }
+			f.srv.SetPassword(rotated.Password)
+		},
+	}
+	for when, makeCacheStale := range tests {
 		runInBubble(t, when, func(t *testing.T) {
 			cache := &cachingCredentials{cached: map[string]lifecycle.Credential{}}
 			f := newBMCFixture(t, &powertest.Machine{}, redfishserver.Personality{},
 				func(c *redfish.Config) { c.Credentials = cache })
 			cache.source = f.vault
-			old := lifecycle.Credential{Username: user, Password: lifecycle.NewSecret("canary-old")}
-			if !isStaleAtStart {
-				_, err := f.ctl.State(t.Context(), f.bmc)
-				require.NoError(t, err)
-				f.vault.lookups = 0
-				old = cache.cached["bmc/"+bmcName]
-				f.vault.respond = func(int) (lifecycle.Credential, error) {
-					return lifecycle.Credential{Username: user, Password: lifecycle.NewSecret("canary-new")}, nil
-				}
-				f.srv.SetPassword(lifecycle.NewSecret("canary-new"))
-			}
-			cache.cached["bmc/"+bmcName] = old
+			makeCacheStale(t, f, cache)
 
 			_, err := f.ctl.State(t.Context(), f.bmc)
 

@@ -152,7 +152,7 @@ func TestConformance(t *testing.T) {
 		change      func(*redfish.Config)
 		known       powertest.Harness
 	}{
-		{name: "obeys"},
+		{name: "obeys", known: powertest.Harness{UnreachableBMC: power.BMC{Name: bmcName, Host: silentAddr}}},
 		{name: "sessions", change: func(c *redfish.Config) { c.Auth = redfish.Session }},
 		{name: "session only", personality: redfishserver.Personality{SessionOnly: true, Sessions: 1}},
 		{name: "late", personality: redfishserver.Personality{WriteDelay: 20 * time.Millisecond}},
@@ -206,12 +206,10 @@ func TestConformance(t *testing.T) {
 				})
 			h := tt.known
 			h.UUID = uuid
-			h.Controller, h.BMC = f.ctl, f.bmc
+			h.Controller = f.ctl
+			h.BMC = f.bmc
 			h.PollInterval = time.Millisecond
 			h.Timeout = time.Second
-			if tt.name == "obeys" {
-				h.UnreachableBMC = power.BMC{Name: bmcName, Host: silentAddr}
-			}
 
 			powertest.Run(t, h)
 
