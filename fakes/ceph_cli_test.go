@@ -110,9 +110,9 @@ func changeCeph(t *testing.T, cluster *fakes.Cluster, change []string) {
 		})
 		m.SetServiceEnabled("ceph.target", true)
 		cluster.RunCeph("orch", "host", "add", m.Name())
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour) // let Ceph deploy the host's daemons
 	case "moved":
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour) // let Ceph move the data
 	default:
 		t.Fatalf("unknown change %q", change)
 	}
@@ -203,7 +203,7 @@ func TestOSDGetsANewEpochOnlyWhenItStarts(t *testing.T) {
 		last := 0
 		// hasStarted reports whether the epoch of osd.0 has grown since the previous call.
 		hasStarted := func() bool {
-			time.Sleep(time.Hour)
+			time.Sleep(time.Hour) // long enough for any boot
 			dump, _, _ := cluster.RunCeph("osd", "dump")
 			before := last
 			last, _ = strconv.Atoi(regexp.MustCompile(`osd\.0 .* up_from (\d+) `).FindStringSubmatch(dump)[1])

@@ -122,7 +122,7 @@ func TestFaultsReachWritesOfTheRecord(t *testing.T) {
 		cluster.DelayEffect(fakes.KubeUpdateObject.On(""), time.Second)
 		addLock("c")
 		requireLocks(2)
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute) // the delayed update takes effect
 		requireLocks(3)
 	})
 }

@@ -111,7 +111,7 @@ func TestUnacceptedLossOfOSDsViolatesI24(t *testing.T) {
 				bmc := power.BMC{Host: node.BMC}
 				require.NoError(t, cluster.Power().SetBoot(t.Context(), bmc, power.Boot{Device: power.PXE}))
 				require.NoError(t, cluster.Power().Do(t.Context(), bmc, power.ActionOn))
-				time.Sleep(10 * time.Minute)
+				time.Sleep(10 * time.Minute) // long enough for the installer to erase the disks
 			}
 		}
 

@@ -102,26 +102,38 @@ func TestFakesAcceptContinuedRebootWithShutdownCheck(t *testing.T) {
 }
 
 func TestSkipRuleOfADrainHoldsUntilTheUncordon(t *testing.T) {
-	for name, uncordons := range map[string]bool{"drained": false, "uncordoned since": true} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				cluster := fakes.New(smallKubeadm())
-				ctx := t.Context()
-				cluster.Kubernetes().AddWorkload(memkube.Workload{
-					Kind: "Deployment", Namespace: "shop", Name: "cache", Replicas: 1, On: []string{"worker1"},
-				})
-				policy := kube.Policy{Namespaces: map[string]kube.Rule{"shop": {Action: kube.Skip}}}
-				require.NoError(t, kube.Drain(ctx, cluster.Kube(), "worker1", kube.WithPolicy(policy)))
-				if uncordons {
-					require.NoError(t, kube.Uncordon(ctx, cluster.Kube(), "worker1"))
-					require.NoError(t, kube.Cordon(ctx, cluster.Kube(), "worker1"))
-				}
-
-				bmc := power.BMC{Host: cluster.Machine("worker1").BMC()}
-				require.NoError(t, power.TurnOff(ctx, cluster.Power(), bmc))
-
-				require.Equal(t, uncordons, len(cluster.Check()) > 0, "%v", cluster.Check())
-			})
+	// drainExceptShop returns a cluster whose worker1 is drained, except for one skipped pod.
+	drainExceptShop := func(t *testing.T) *fakes.Cluster {
+		cluster := fakes.New(smallKubeadm())
+		cluster.Kubernetes().AddWorkload(memkube.Workload{
+			Kind: "Deployment", Namespace: "shop", Name: "cache", Replicas: 1, On: []string{"worker1"},
 		})
+		policy := kube.Policy{Namespaces: map[string]kube.Rule{"shop": {Action: kube.Skip}}}
+		require.NoError(t, kube.Drain(t.Context(), cluster.Kube(), "worker1", kube.WithPolicy(policy)))
+		return cluster
 	}
+
+	t.Run("drained", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			cluster := drainExceptShop(t)
+
+			bmc := power.BMC{Host: cluster.Machine("worker1").BMC()}
+			require.NoError(t, power.TurnOff(t.Context(), cluster.Power(), bmc))
+
+			require.Empty(t, cluster.Check())
+		})
+	})
+
+	t.Run("uncordoned since", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			cluster := drainExceptShop(t)
+			require.NoError(t, kube.Uncordon(t.Context(), cluster.Kube(), "worker1"))
+			require.NoError(t, kube.Cordon(t.Context(), cluster.Kube(), "worker1"))
+
+			bmc := power.BMC{Host: cluster.Machine("worker1").BMC()}
+			require.NoError(t, power.TurnOff(t.Context(), cluster.Power(), bmc))
+
+			require.NotEmpty(t, cluster.Check())
+		})
+	})
 }

@@ -75,7 +75,7 @@ func (p ownProgram) turnOff(nodes ...string) {
 
 func (p ownProgram) turnOnAndWait(node string) {
 	require.NoError(p, power.TurnOn(p.ctx, p.cluster.Power(), p.bmc(node)))
-	time.Sleep(time.Hour)
+	time.Sleep(time.Hour) // long enough for any boot
 }
 
 // send sends a power command to each node, and does not wait for its effect.

@@ -66,7 +66,7 @@ func TestConfigurationIsInterrupted(t *testing.T) {
 		time.Sleep(6 * time.Second) // the node has reported
 
 		setPowerAndWait(t, cluster, "ncn-w001", power.ActionOff)
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour) // longer than any CFS session
 		require.Equal(t, csm.Configuring, getCFSComponent(t, cluster, "ncn-w001").Status,
 			"a node that is off is not configured")
 
@@ -84,10 +84,10 @@ func TestSetComponent(t *testing.T) {
 		xname := cluster.Machine("ncn-w001").XName()
 		failed := csm.Component{Status: csm.FailedConfig, Enabled: true, Desired: desired, Errors: 3}
 		reinstallNode(t, cluster, "ncn-w001")
-		time.Sleep(6 * time.Second)
+		time.Sleep(6 * time.Second) // the node has reported
 
 		cluster.SetCFSComponent(xname, failed)
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour) // longer than any CFS session, as in each wait below
 		require.Equal(t, failed, getCFSComponent(t, cluster, "ncn-w001"), "the running session does not overwrite it")
 
 		reinstallNode(t, cluster, "ncn-w001")

@@ -65,7 +65,7 @@ func TestProjectorsEnd(t *testing.T) {
 		require.Empty(t, projectorStates(t, cluster))
 
 		require.NoError(t, cluster.CPS().Project(t.Context(), "ncn-w001"))
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute) // longer than a projector needs to start
 		require.Equal(t, map[string]string{"ncn-w001": "waiting"}, projectorStates(t, cluster), "the node is down")
 
 		setPowerAndWait(t, cluster, "ncn-w001", power.ActionOn)
@@ -76,7 +76,7 @@ func TestProjectorsEnd(t *testing.T) {
 		require.NotEqual(t, old[0].Pod, found[0].Pod, "another pod, another name")
 
 		setPowerAndWait(t, cluster, "ncn-w001", power.ActionCycle)
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour) // the projector does not return after the boot
 		require.Empty(t, projectorStates(t, cluster))
 	})
 }

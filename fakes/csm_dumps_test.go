@@ -73,7 +73,7 @@ func TestRealSystem(t *testing.T) {
 		bmc := power.BMC{Host: "x3000c0s11b0"}
 		require.NoError(t, power.SetBoot(t.Context(), cluster.Power(), bmc, power.Boot{Device: power.PXE, EFI: true}))
 		require.NoError(t, power.Cycle(fakes.AllowUnsafe(t.Context()), cluster.Power(), bmc))
-		time.Sleep(10 * time.Minute)
+		time.Sleep(10 * time.Minute) // let the node boot
 
 		require.NotEqual(t, boot, m.BootID())
 		require.Contains(t, cmdline(), "metal.server=http://rgw-vip.nmn/ncn-images/k8s/0.1.110")

@@ -30,18 +30,18 @@ func TestBrokenRuntimeStartsNoPodsUntilItIsRepaired(t *testing.T) {
 
 		admin.BreakRuntime("worker1")
 		admin.AddPod(kube.Pod{Meta: kube.Meta{Name: "new"}, Node: "worker1", Phase: kube.Pending})
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour) // long enough for any pod to start
 		require.Equal(t, running, countReadyPods(admin, "worker1"), "only the old pods run")
 
 		rig.CutPower(cluster, "worker1")
 		rig.TurnOn(t, cluster, "worker1")
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour) // let the node boot
 		isReady, _ := rig.KubeNode(t, admin, "worker1").Ready()
 		require.True(t, isReady)
 		require.Zero(t, countReadyPods(admin, "worker1"), "after a boot, every pod needs a new sandbox")
 
 		admin.RepairRuntime("worker1")
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute) // let the pods start
 		require.GreaterOrEqual(t, countReadyPods(admin, "worker1"), running)
 	})
 }

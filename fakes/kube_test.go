@@ -159,7 +159,7 @@ func TestKubeNodeWhoseMachineEnds(t *testing.T) {
 		require.Equal(t, lostAt, getNode(t, cluster, "ncn-w001").Conditions[0].Since)
 
 		setPower(t, cluster, "ncn-w001", power.ActionOn)
-		time.Sleep(powerDelay + postTime + 4*time.Minute + 11*time.Second)
+		time.Sleep(powerDelay + postTime + 4*time.Minute + 11*time.Second) // until the node and its pods are back
 		n = getNode(t, cluster, "ncn-w001")
 		ok, _ = n.Ready()
 		require.True(t, ok)
@@ -206,7 +206,7 @@ func TestKubeNodeThatJoinsAgain(t *testing.T) {
 	runInBubble(t, fakes.Layout{Masters: 1, Workers: 2}, func(t *testing.T, cluster *fakes.Cluster) {
 		before := getNode(t, cluster, "ncn-w001")
 		setPower(t, cluster, "ncn-w001", power.ActionOff)
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute) // until the machine is off
 
 		require.NoError(t, cluster.Kube().DeleteNode(t.Context(), "ncn-w001", before.UID))
 		_, err := cluster.Kube().Node(t.Context(), "ncn-w001")
@@ -250,7 +250,7 @@ func TestKubeContentCanBeDrained(t *testing.T) {
 					admin.Cordon(name, "ops")
 					drainNode(t, cluster, name)
 					admin.Uncordon(name)
-					time.Sleep(time.Minute)
+					time.Sleep(time.Minute) // let the evicted pods start again
 
 					for _, p := range admin.Pods() {
 						ok, why := p.Ready()
@@ -407,7 +407,7 @@ func TestKubeDeletion(t *testing.T) {
 		setPower(t, cluster, "ncn-w002", power.ActionOff)
 		time.Sleep(4 * time.Second)
 		require.NoError(t, api.Evict(ctx, off.Ref(), nil))
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour) // far beyond the grace period
 		require.Equal(t, []string{"ncn-w002 ending"}, podPlacements(cluster, "off"), "no kubelet ends it")
 		require.NoError(t, api.DeletePod(ctx, off.Ref(), &zero))
 		require.Empty(t, podPlacements(cluster, "off"))
@@ -422,7 +422,7 @@ func TestKubeScheduling(t *testing.T) {
 		n := getNode(t, cluster, "ncn-w001")
 		require.Contains(t, taintsOf(n), "node.kubernetes.io/unschedulable:NoSchedule")
 
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute) // until the evicted pod is replaced
 		require.Equal(t, []string{"Pending"}, podPlacements(cluster, "cray-bos-etcd"), "masters take no such pods")
 
 		admin.Uncordon("ncn-w001")
@@ -462,7 +462,7 @@ func TestKubePostgres(t *testing.T) {
 			return all
 		}
 
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour) // far beyond the lifetime of a leader's record
 		require.Equal(t, "cray-smd-postgres-0", record()["leader"])
 		renewed, err := time.Parse(time.RFC3339, record()["renewTime"])
 		require.NoError(t, err)
@@ -556,7 +556,7 @@ func TestKubeAPIServerGoes(t *testing.T) {
 		require.ErrorIs(t, cluster.Kube().Evict(t.Context(), podRef("services", "cray-bos-etcd-0"), nil),
 			lifecycle.Unavailable)
 
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute) // the API server is back
 		ended = watch()
 		admin.EndWatches()
 		require.NoError(t, <-ended)
@@ -657,7 +657,7 @@ func TestKubeJudges(t *testing.T) {
 				drainNode(t, cluster, "ncn-w001")
 				setPower(t, cluster, "ncn-w001", power.ActionCycle)
 				require.NoError(t, cluster.Kube().DeleteNode(ctx, "ncn-w001", ""))
-				time.Sleep(10 * time.Minute)
+				time.Sleep(10 * time.Minute) // until the kubelet has registered again
 				getNode(t, cluster, "ncn-w001")
 			},
 			want: "I8",
@@ -687,14 +687,14 @@ func TestKubeJudges(t *testing.T) {
 			do: func(ctx context.Context, t *testing.T, cluster *fakes.Cluster) {
 				cluster.Kubernetes().AddWorkload(db)
 				setPower(t, cluster, "ncn-w001", power.ActionOff)
-				time.Sleep(time.Minute)
+				time.Sleep(time.Minute) // until the machine is off
 				require.NoError(t, cluster.Kube().DeletePod(ctx, podRef("default", "db-0"), noGrace))
 			},
 		},
 		"a Node deleted while it runs a StatefulSet pod": {
 			do: func(ctx context.Context, t *testing.T, cluster *fakes.Cluster) {
 				require.NoError(t, cluster.Kube().DeleteNode(ctx, "ncn-w001", ""))
-				time.Sleep(time.Minute)
+				time.Sleep(time.Minute) // until the Node's pods are garbage-collected
 			},
 			want: "I9",
 		},
@@ -812,7 +812,7 @@ func TestKubeIsDeterministic(t *testing.T) {
 					}
 				}
 				wg.Wait()
-				time.Sleep(time.Minute)
+				time.Sleep(time.Minute) // let the evicted pods start again
 			}
 			text = fmt.Sprint(cluster.Kubernetes().Pods())
 		})

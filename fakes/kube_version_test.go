@@ -68,7 +68,7 @@ func rebuildWithLaterRelease(t *testing.T, release, imageName string) *fakes.Clu
 func TestAPIServersKeepTheirVersionUntilTheControlPlaneIsUpgraded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := rebuildWithLaterRelease(t, "1.5.0", "master-secure-kubernetes-5.2.54-x86_64.squashfs")
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute) // let the static pods start
 		requireVersions(t, cluster, "ncn-m002", "v1.22.13", "v1.21.12")
 		require.Equal(t, "v1.21.12", fakeaccess.ClusterOf(cluster).KubeStore().ServerVersion())
 

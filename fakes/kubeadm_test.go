@@ -68,7 +68,7 @@ func TestChecksOfAKubeadmSiteNoticeBreaches(t *testing.T) {
 
 		require.Error(t, ncn.Rebuild(t.Context(), site.Host("master1"), ncn.Master, ncn.Accept("restart", "a lab")))
 		cluster.Machine("master1").Reboot()
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour) // long enough for the installer to erase the disk
 
 		require.Subset(t, violatedInvariants(cluster), []string{"I1", "I7"})
 	})
@@ -125,7 +125,7 @@ func installByHand(t *testing.T, cluster *fakes.Cluster, name string, role lifec
 	m := cluster.Machine(name)
 	require.NoError(t, cluster.SetBuildFlag(t.Context(), name, ncn.ImageRef{}))
 	m.Reboot()
-	time.Sleep(time.Hour)
+	time.Sleep(time.Hour) // let the installation finish
 	require.Equal(t, 2, m.Generation())
 
 	return func(tokenAge time.Duration) string {
@@ -144,7 +144,7 @@ func installByHand(t *testing.T, cluster *fakes.Cluster, name string, role lifec
 		time.Sleep(tokenAge)
 		input := strings.NewReader("no\n" + config + "}\n")
 		fakeaccess.MachineOf(m).RunKubeadmScript(t.Context(), "kubeadm.join", input, &output, &output)
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute) // let the node become ready
 		return output.String()
 	}
 }
@@ -184,7 +184,7 @@ func TestMachinesJoinAsWithKubeadm(t *testing.T) {
 
 		bmc := power.BMC{Name: "master1"}
 		require.NoError(t, cluster.Power().Do(fakes.AllowUnsafe(t.Context()), bmc, power.ActionCycle))
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour) // let the node boot
 
 		require.True(t, isReady(cluster, "master1"))
 		node, _ := cluster.Kubernetes().Node("master1")

@@ -58,7 +58,7 @@ func TestBrokenImageNeverComesUp(t *testing.T) {
 				boot := func() bool {
 					require.NoError(t, power.SetBoot(t.Context(), cluster.Power(), bmc, power.Boot{Device: device}))
 					require.NoError(t, power.Cycle(fakes.AllowUnsafe(t.Context()), cluster.Power(), bmc))
-					time.Sleep(time.Hour)
+					time.Sleep(time.Hour) // long enough for any boot
 					return m.IsUp()
 				}
 

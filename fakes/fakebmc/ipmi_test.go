@@ -231,6 +231,7 @@ func TestRetransmissionExecutesTwice(t *testing.T) {
 }
 
 func TestBackendErrors(t *testing.T) {
+	const noResponse = 0
 	codes := map[lifecycle.Kind]types.CompletionCode{
 		lifecycle.Invalid:         0xcc,
 		lifecycle.Precondition:    0xd5,
@@ -240,9 +241,9 @@ func TestBackendErrors(t *testing.T) {
 		lifecycle.NotFound:        0xcb,
 		lifecycle.Unavailable:     0xc0,
 		lifecycle.Internal:        0xff,
-		lifecycle.Unknown:         0, // no response
-		lifecycle.Timeout:         0,
-		lifecycle.Canceled:        0,
+		lifecycle.Unknown:         noResponse,
+		lifecycle.Timeout:         noResponse,
+		lifecycle.Canceled:        noResponse,
 	}
 	for kind, code := range codes {
 		t.Run(string(kind), func(t *testing.T) {
@@ -256,12 +257,17 @@ func TestBackendErrors(t *testing.T) {
 				_, err := c.ChassisControl(t.Context(), chassis.ChassisControlPowerUp)
 
 				require.Error(t, err)
-				r, responded := types.IsResponseError(err)
-				require.Equal(t, code != 0, responded, "%v", err)
-				if responded {
-					require.Equal(t, code, r.CompletionCode())
+				response, responded := types.IsResponseError(err)
+				event := recorder.recordedEvents()[1] // the first is the session's opening
+				if code == noResponse {
+					require.False(t, responded, "%v", err)
+					require.True(t, event.Lost)
+				} else {
+					require.True(t, responded, "%v", err)
+					require.Equal(t, code, response.CompletionCode())
+					require.False(t, event.Lost)
 				}
-				require.Equal(t, !responded, recorder.recordedEvents()[1].Lost)
+
 				closeSession(t, c)
 				require.Len(t, m.RecordedActions(), 1)
 			})

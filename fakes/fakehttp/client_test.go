@@ -138,7 +138,7 @@ func TestDisarmBesidePhoneHome(t *testing.T) {
 			bmc := power.BMC{Host: cluster.Machine("ncn-w001").BMC()}
 			require.NoError(t, cluster.Power().SetBoot(t.Context(), bmc, power.Boot{Device: power.PXE}))
 			require.NoError(t, cluster.Power().Do(fakes.AllowUnsafe(t.Context()), bmc, power.ActionOff))
-			time.Sleep(time.Minute)
+			time.Sleep(time.Minute) // until the machine is off
 			require.NoError(t, cluster.Power().Do(t.Context(), bmc, power.ActionOn))
 		},
 		"HTTP": func(t *testing.T, cluster *fakes.Cluster) {
@@ -164,7 +164,7 @@ func TestDisarmBesidePhoneHome(t *testing.T) {
 					boot(t, cluster)
 					time.Sleep(4*time.Second - early)
 					require.NoError(t, bss.DisarmDiskWipe(t.Context(), client, xname))
-					time.Sleep(time.Minute)
+					time.Sleep(time.Minute) // until the node has phoned home
 
 					e, err := client.Get(t.Context(), xname)
 					require.NoError(t, err)

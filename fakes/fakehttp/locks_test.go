@@ -91,7 +91,7 @@ func TestLocksConform(t *testing.T) {
 				cluster.LockBMC("ncn-w001", "alice", "")
 				requireLock(ours, key)
 
-				time.Sleep(time.Minute)
+				time.Sleep(time.Minute) // the reservation expires
 				requireLock(power.Lock{Locked: true}, key)
 				cluster.UnlockBMC("ncn-w001")
 

@@ -161,7 +161,7 @@ func TestTokens(t *testing.T) {
 		status, _ = sendRequest(h, http.MethodGet, "/meta-data", "", "X-Forwarded-For", "10.252.1.4")
 		require.Equal(t, 200, status, "a node that boots has no token")
 
-		time.Sleep(5 * time.Minute)
+		time.Sleep(5 * time.Minute) // the token expires
 		status, text := sendRequest(h, http.MethodGet, "/apis/bss"+bootParametersPath, "", "Authorization",
 			"Bearer "+token)
 		require.Equal(t, 401, status)

@@ -77,17 +77,6 @@ func TestRequests(t *testing.T) {
 			Name:        "b",
 			Subresource: "status",
 		},
-
-		// These are not requests for a served resource.
-		"GET /apis/policy/v1beta1/poddisruptionbudgets": {},
-		"GET /api/v1/pods/p":                            {},
-		"GET /api/v1/namespaces/n/nodes/a":              {},
-		"GET /api/v1/widgets":                           {},
-		"GET /api/v1/namespaces/n/pods/p/eviction/more": {},
-		"GET /api/v1/namespaces//pods":                  {},
-		"GET /api":                                      {},
-		"GET /":                                         {},
-		"TRACE /api/v1/nodes":                           {},
 	}
 	for request, want := range tests {
 		t.Run(request, func(t *testing.T) {
@@ -95,8 +84,30 @@ func TestRequests(t *testing.T) {
 
 			got, ok := fakekube.ParseRequestPath(method, uri, nodes, pods, budgets, namespaces)
 
-			require.Equal(t, want != parsed{}, ok)
+			require.True(t, ok)
 			require.Equal(t, want, got)
+		})
+	}
+
+	unserved := []string{
+		"GET /apis/policy/v1beta1/poddisruptionbudgets",
+		"GET /api/v1/pods/p",
+		"GET /api/v1/namespaces/n/nodes/a",
+		"GET /api/v1/widgets",
+		"GET /api/v1/namespaces/n/pods/p/eviction/more",
+		"GET /api/v1/namespaces//pods",
+		"GET /api",
+		"GET /",
+		"TRACE /api/v1/nodes",
+	}
+	for _, request := range unserved {
+		t.Run(request, func(t *testing.T) {
+			method, uri, _ := strings.Cut(request, " ")
+
+			got, ok := fakekube.ParseRequestPath(method, uri, nodes, pods, budgets, namespaces)
+
+			require.False(t, ok)
+			require.Zero(t, got)
 		})
 	}
 }

@@ -92,10 +92,11 @@ func TestFaults(t *testing.T) {
 	on := fakes.Exec.On("ncn-w001")
 
 	tests := map[string]struct {
-		inject func(c *fakes.Cluster)
-		kind   lifecycle.Kind
-		effect bool
-		stdout string
+		inject  func(c *fakes.Cluster)
+		kind    lifecycle.Kind
+		effect  bool
+		stdout  string
+		unfired int // faults that no call has matched
 	}{
 		"lost reply": {
 			inject: func(c *fakes.Cluster) { c.LoseReply(on) },
@@ -136,9 +137,10 @@ func TestFaults(t *testing.T) {
 			effect: false,
 		},
 		"another host": {
-			inject: func(c *fakes.Cluster) { c.LoseReply(fakes.Exec.On("ncn-w002")) },
-			effect: true,
-			stdout: "out\n",
+			inject:  func(c *fakes.Cluster) { c.LoseReply(fakes.Exec.On("ncn-w002")) },
+			effect:  true,
+			stdout:  "out\n",
+			unfired: 1,
 		},
 	}
 	for name, tt := range tests {
@@ -151,9 +153,7 @@ func TestFaults(t *testing.T) {
 			require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
 			require.Equal(t, tt.effect, effect(f))
 			require.Equal(t, tt.stdout, string(res.Stdout))
-			if name != "another host" {
-				require.Empty(t, f.cluster.UnfiredFaults())
-			}
+			require.Len(t, f.cluster.UnfiredFaults(), tt.unfired)
 		})
 	}
 }

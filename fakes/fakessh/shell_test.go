@@ -113,8 +113,7 @@ func TestSandboxIsolatesTheHost(t *testing.T) {
 	after, err := os.ReadDir(os.TempDir())
 	require.NoError(t, err)
 	for _, e := range after {
-		require.False(t, strings.HasPrefix(e.Name(), "sh-interp-") || strings.HasPrefix(e.Name(), "fakessh-"),
-			"%s in the real /tmp; before: %v", e.Name(), before)
+		require.NotRegexp(t, `^(sh-interp|fakessh)-`, e.Name(), "a script wrote to the real /tmp; before: %v", before)
 	}
 }
 
