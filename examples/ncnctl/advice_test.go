@@ -72,10 +72,10 @@ func TestAdviceToRebuildKeepsActionsAndChecks(t *testing.T) {
 		old.Checks = []ncn.Use{{Name: "fabric", Params: params}}
 
 		o.failAt("ncn-w001", "power-on")
-		require.Error(o.t, trial.jobs.Run(o.t.Context(), old))
+		require.ErrorIs(o.t, trial.jobs.Run(o.t.Context(), old), lifecycle.Internal)
 		_, shown, _ := o.run("show", trial.listJobs()[0].ID)
 		o.clearFault()
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute) // so that the next job is newer
 
 		again := o.findCommand(slices.Concat(parseAdvice(shown).alternatives...), "rebuild ncn-w001")
 		require.True(o.t, trial.typeCommand(strings.ReplaceAll(again, "'", "")+" --confirm ncn-w001"))
@@ -119,7 +119,7 @@ func (o operator) failAction(command string, phase ncn.Phase, failure error) str
 	code, _ := o.runConfirmed(command + " --action fw")
 	require.NotEqual(o.t, exitOK, code)
 	id := o.newestJob().ID
-	time.Sleep(time.Minute)
+	time.Sleep(time.Minute) // so that the next job is newer
 	return id
 }
 
@@ -145,17 +145,19 @@ func TestAdviceNamesTheJobThatHasPendingAnAction(t *testing.T) {
 }
 
 func TestContinueOfANodeSelectsItsFailedRebootAfterPowerOn(t *testing.T) {
-	for name, hasPendingAction := range map[string]bool{"failed action": true, "failed step": false} {
+	tests := map[string]func(operator){
+		"failed action": func(o operator) { o.failAction("reboot ncn-w002", ncn.Off, lifecycle.Internal) },
+		"failed step": func(o operator) {
+			o.failAt("ncn-w002", "boot-script")
+			o.expect(exitFailed, "reboot ncn-w002 --confirm ncn-w002")
+			o.clearFault()
+			time.Sleep(time.Minute) // so that the next job is newer
+		},
+	}
+	for name, failReboot := range tests {
 		t.Run(name, func(t *testing.T) {
 			onCSMCluster(t, fakes.CSM16, func(o operator) {
-				if hasPendingAction {
-					o.failAction("reboot ncn-w002", ncn.Off, lifecycle.Internal)
-				} else {
-					o.failAt("ncn-w002", "boot-script")
-					o.expect(exitFailed, "reboot ncn-w002 --confirm ncn-w002")
-					o.clearFault()
-					time.Sleep(time.Minute)
-				}
+				failReboot(o)
 				failed := o.newestJob().ID
 				code, _ := o.runConfirmed("power on ncn-w002")
 				require.Equal(o.t, exitOK, code)

@@ -86,7 +86,7 @@ func TestWorkerThatWasTurnedOffDoesNotStopTheTimer(t *testing.T) {
 		require.False(t, cluster.Machine("worker4").IsUp())
 
 		require.NoError(t, ncn.PowerOn(t.Context(), worker))
-		time.Sleep(time.Until(began.Add(24 * time.Hour)))
+		time.Sleep(time.Until(began.Add(24 * time.Hour))) // the next night
 		_, err = timer.Run(t.Context())
 		require.NoError(t, err)
 		locks, err := timer.Site.MaintenanceLocks(t.Context())

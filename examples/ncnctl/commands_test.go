@@ -153,10 +153,14 @@ func TestCommandsThatUsersOfOtherToolsTry(t *testing.T) {
 			require.Equal(o.t, want, got, command)
 		}
 
-		for _, command := range []string{"power status", "power status ncn-w002", "power status --role worker"} {
+		allNodes, _ := o.expectNoChange(exitOK, "power status")
+		require.Regexp(o.t, `(?m)^ncn-w002 +on$`, allNodes)
+		require.Contains(o.t, allNodes, "ncn-m001")
+
+		for _, command := range []string{"power status ncn-w002", "power status --role worker"} {
 			stdout, _ := o.expectNoChange(exitOK, command)
 			require.Regexp(o.t, `(?m)^ncn-w002 +on$`, stdout)
-			require.Equal(o.t, command == "power status", strings.Contains(stdout, "ncn-m001"))
+			require.NotContains(o.t, stdout, "ncn-m001")
 		}
 
 		o.expect(exitUsage, "power off")

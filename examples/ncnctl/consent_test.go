@@ -84,7 +84,7 @@ func TestConfirmationWarnsOfReducedRedundancy(t *testing.T) {
 	onCSMCluster(t, fakes.CSM16, func(o operator) {
 		o.backUp("ncn-s002")
 		o.RunCeph("osd", "out", "6", "7") // three nodes are left
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour)             // let Ceph move the data off these OSDs
 		o.turnOff("ncn-s002")
 		require.NoError(o.t, o.Machine("ncn-s002").ReplaceDisks())
 
@@ -136,24 +136,29 @@ func TestContinueTakesConsentForANodeThatHasNotBegun(t *testing.T) {
 }
 
 func TestContinueGivesUpOSDs(t *testing.T) {
-	for name, isDead := range map[string]bool{"node is off": true, "node is running": false} {
-		t.Run(name, func(t *testing.T) {
-			onCSMCluster(t, fakes.CSM12, func(o operator) {
-				o.backUp("ncn-s002")
-				o.failJobAt("ncn-s002", "backup", "rebuild ncn-s002")
-				command := "continue ncn-s002 --accept osds=ticket-7"
-				if isDead {
-					o.turnOff("ncn-s002")
-					_, next := o.runConfirmed("continue ncn-s002 --unreachable ncn-s002")
-					command = giveReasons(o.findCommand(next, "--accept ncn-s002:osds="))
-				}
+	t.Run("node is running", func(t *testing.T) {
+		onCSMCluster(t, fakes.CSM12, func(o operator) {
+			o.backUp("ncn-s002")
+			o.failJobAt("ncn-s002", "backup", "rebuild ncn-s002")
 
-				o.expectConfirmed(exitOK, command)
+			o.expectConfirmed(exitOK, "continue ncn-s002 --accept osds=ticket-7")
 
-				o.requireInService("ncn-s002", "mine")
-			})
+			o.requireInService("ncn-s002", "mine")
 		})
-	}
+	})
+
+	t.Run("node is off", func(t *testing.T) {
+		onCSMCluster(t, fakes.CSM12, func(o operator) {
+			o.backUp("ncn-s002")
+			o.failJobAt("ncn-s002", "backup", "rebuild ncn-s002")
+			o.turnOff("ncn-s002")
+
+			_, next := o.runConfirmed("continue ncn-s002 --unreachable ncn-s002")
+			o.expectConfirmed(exitOK, giveReasons(o.findCommand(next, "--accept ncn-s002:osds=")))
+
+			o.requireInService("ncn-s002", "mine")
+		})
+	})
 }
 
 func TestContinueTakesAWaiver(t *testing.T) {

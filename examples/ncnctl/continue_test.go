@@ -40,8 +40,9 @@ func TestNodeThatCameUpLateIsLeftToItsJob(t *testing.T) {
 					Hosts:       []string{host},
 					BootTimeout: lifecycle.Duration(100 * time.Second),
 				}
-				require.Error(o.t, job.New(o.site.Journal, ncn.Kind(o.site)).Run(o.t.Context(), spec, job.WithID("j")))
-				time.Sleep(24 * time.Hour)
+				jobs := job.New(o.site.Journal, ncn.Kind(o.site))
+				require.ErrorIs(o.t, jobs.Run(o.t.Context(), spec, job.WithID("j")), lifecycle.Timeout)
+				time.Sleep(24 * time.Hour) // the node comes up after the job has timed out
 				o.RunDueTimers()
 
 				changes := len(o.Calls())
@@ -92,7 +93,7 @@ func TestJobThatARollbackHasOvertakenOffersASkipOnlyAsAnAlternative(t *testing.T
 	onCSMCluster(t, fakes.CSM12, func(o operator) {
 		o.failJobAt("ncn-w002", "restore", "rebuild ncn-w002 ncn-w003 --image ncn-images/k8s:0.1.110")
 		id := o.newestJob().ID
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute) // so that the rollback is the newer job
 		o.expectConfirmed(exitOK, "rollback ncn-w002")
 
 		next := o.expectConfirmed(exitFailed, "continue "+id)

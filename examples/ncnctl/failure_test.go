@@ -229,7 +229,11 @@ func TestShowAndNodesNameTheStateOfANodeThatIsOff(t *testing.T) {
 }
 
 func TestPowerOnIsNotAdvisedWhereItWouldNotHelp(t *testing.T) {
-	for _, node := range []string{"ncn-w001", "ncn-s002"} {
+	tests := map[string]struct{ advisesCycle bool }{
+		"ncn-w001": {advisesCycle: true},
+		"ncn-s002": {advisesCycle: false},
+	}
+	for node, tt := range tests {
 		t.Run(node, func(t *testing.T) {
 			onCSMCluster(t, fakes.CSM12, func(o operator) {
 				o.turnOff(node)
@@ -241,7 +245,7 @@ func TestPowerOnIsNotAdvisedWhereItWouldNotHelp(t *testing.T) {
 
 				require.NotContains(o.t, stderr, "ncnctl power on")
 				require.Contains(o.t, stderr, "its power is on")
-				require.Equal(o.t, node == "ncn-w001", strings.Contains(stderr, "power cycle"))
+				require.Equal(o.t, tt.advisesCycle, strings.Contains(stderr, "power cycle"), stderr)
 				require.NotContains(o.t, parseFailure(o.t, stderr).nextText(), "--unreachable")
 			})
 		})
@@ -260,7 +264,7 @@ func TestContinueWarnsOnlyOfNodesThatItMayErase(t *testing.T) {
 		t.Run(tt.step+" "+tt.nodes+tt.flags, func(t *testing.T) {
 			onCSMCluster(t, fakes.CSM12, func(o operator) {
 				o.failJobAt("ncn-w001", tt.step, "rebuild "+tt.nodes)
-				time.Sleep(time.Hour)
+				time.Sleep(time.Hour) // let a boot that has begun finish
 
 				_, stderr := o.expectNoChange(exitRefused, "continue ncn-w001"+tt.flags)
 				require.Contains(o.t, stderr, tt.want)

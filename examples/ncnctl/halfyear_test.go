@@ -74,7 +74,7 @@ func (o operator) addOwnedPod(node, id string) kube.PodRef {
 func (o operator) pressPowerButton(node string) {
 	m := o.Machine(node)
 	require.NoError(o.t, o.Power().Do(o.t.Context(), power.BMC{Name: m.XName(), Host: m.BMC()}, power.ActionOn))
-	time.Sleep(30 * time.Minute)
+	time.Sleep(30 * time.Minute) // let the node boot
 
 	known, _ := o.Kubernetes().Node(node)
 	isReady, _ := known.Ready()
@@ -174,7 +174,7 @@ func (c churningCluster) passHalfYear() (updates int, delays []string) {
 	began := time.Now()
 	for day := range 182 {
 		midnight := began.Add(time.Duration(day+1) * 24 * time.Hour)
-		time.Sleep(time.Until(midnight.Add(-12 * time.Hour)))
+		time.Sleep(time.Until(midnight.Add(-12 * time.Hour))) // noon
 		c.updateProblems(day)
 		hasUpdate := day%14 == 7
 		if hasUpdate {

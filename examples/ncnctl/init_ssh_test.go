@@ -45,7 +45,8 @@ func TestInitSSHListsTheHosts(t *testing.T) {
 			defer s.Close()
 			require.Equal(t, want.nodes, s.File.Nodes)
 			require.Equal(t, cmp.Or(want.user, osUser()), s.File.SSH.User)
-			require.Equal(t, s.File.SSH.User != "root", s.File.SSH.Sudo)
+			needsSudo := s.File.SSH.User != "root" // the default user is the one who runs this test
+			require.Equal(t, needsSudo, s.File.SSH.Sudo)
 			require.Nil(t, s.NCN.Kube)
 			require.Equal(t, filepath.Join(filepath.Dir(file), "journal", "maintenance-locks.json"), s.NCN.LockFile)
 		})

@@ -97,7 +97,7 @@ func TestCommandWaitsForTheLockOfAnotherJob(t *testing.T) {
 				for o.Machine(tt.first).IsUp() && len(first) == 0 {
 					time.Sleep(time.Second)
 				}
-				time.Sleep(time.Minute)
+				time.Sleep(time.Minute) // until the cluster has noticed that the node is down
 
 				args := append(strings.Fields(tt.command), tt.second, "--confirm", tt.second, "--quiet")
 				code, _, stderr := o.run(args...)

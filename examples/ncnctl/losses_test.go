@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -71,18 +70,23 @@ func TestRefusalListsTheLossesOfAllNodesAndItsCommandWorks(t *testing.T) {
 
 // The --accept-shown flag only works with a prompt, where an operator sees the list of losses.
 func TestAcceptShownNeedsAttentionWhoSeesTheList(t *testing.T) {
-	for name, isContinued := range map[string]bool{"new job": false, "continued job": true} {
+	// Each function returns a command that needs consent for both workers.
+	tests := map[string]func(operator) string{
+		"new job": func(o operator) string {
+			return "rebuild worker1 worker2" + o.nameAllDisks("worker1", "worker2")
+		},
+		"continued job": func(o operator) string {
+			o.failJobAt("worker1", "backup", "rebuild worker1 worker2")
+			o.expect(exitFailed, "continue worker1 --confirm lab:2"+o.nameAllDisks("worker1", "worker2"))
+			_, stdout, _ := o.run("show", "worker1")
+			require.Contains(o.t, stdout, "Losses of worker1:\n  data:/srv/data: ")
+			return "continue worker1"
+		},
+	}
+	for name, prepareCommand := range tests {
 		t.Run(name, func(t *testing.T) {
 			onKubeadmCluster(t, withBMCs, func(o operator) {
-				command := "rebuild worker1 worker2" + o.nameAllDisks("worker1", "worker2")
-				if isContinued {
-					o.failJobAt("worker1", "backup", "rebuild worker1 worker2")
-					o.expect(exitFailed, "continue worker1 --confirm lab:2"+o.nameAllDisks("worker1", "worker2"))
-					_, stdout, _ := o.run("show", "worker1")
-					require.Contains(o.t, stdout, "Losses of worker1:\n  data:/srv/data: ")
-					command = "continue worker1"
-				}
-				command += " --accept-shown copies"
+				command := prepareCommand(o) + " --accept-shown copies"
 
 				o.expectNoChange(exitRefused, command)
 				o.expectNoChange(exitRefused, command+" --confirm lab:2")
@@ -137,7 +141,15 @@ func TestAcceptShownDoesNotCoverChangesDuringTheQuestion(t *testing.T) {
 }
 
 func TestContinueRenewsAnAcceptanceThatHasEnded(t *testing.T) {
-	for name, followsAdvice := range map[string]bool{"--accept": true, "--accept-shown": false} {
+	tests := map[string]func(o operator, refused string, advised []string) string{
+		"--accept": func(o operator, _ string, advised []string) string {
+			return giveReasons(o.findCommand(advised, "--accept worker1:volume:db="))
+		},
+		"--accept-shown": func(_ operator, refused string, _ []string) string {
+			return refused + " --accept-shown ticket-7"
+		},
+	}
+	for name, commandWithConsent := range tests {
 		t.Run(name, func(t *testing.T) {
 			onKubeadmCluster(t, withBMCs, func(o operator) {
 				o.addVolume("db")
@@ -146,11 +158,7 @@ func TestContinueRenewsAnAcceptanceThatHasEnded(t *testing.T) {
 				next := o.expectConfirmed(exitRefused, command)
 				o.requireGenerations(1, 1)
 
-				command += " --accept-shown ticket-7"
-				if followsAdvice {
-					command = giveReasons(o.findCommand(next, "--accept worker1:volume:db="))
-				}
-				prompt := o.answer("worker1", exitOK, command)
+				prompt := o.answer("worker1", exitOK, commandWithConsent(o, command, next))
 
 				require.Regexp(o.t, `volume:db: .*shop/orders.*accepted: ticket-7`, prompt)
 				o.requireGenerations(2, 1)
@@ -248,9 +256,13 @@ func TestPromptStatesTheLossesThatHaveNoID(t *testing.T) {
 		_, prompt := o.expectNoChange(exitRefused, command)
 		for _, text := range []string{dryRun, prompt} {
 			text = strings.Join(strings.Fields(text), " ")
+			var stated []string
 			for _, loss := range []string{unsaved, unscanned, reverted} {
-				require.Equal(o.t, slices.Contains(want, loss), strings.Contains(text, loss), "%s: %s", loss, text)
+				if strings.Contains(text, loss) {
+					stated = append(stated, loss)
+				}
 			}
+			require.ElementsMatch(o.t, want, stated, text)
 		}
 	}
 

@@ -34,7 +34,7 @@ func TestNightlyGoesOnBesideOneTroubledWorker(t *testing.T) {
 			onPlainCluster(t, ordinaryCluster, func(o operator) {
 				o.requestReboots("ncn-w001", "ncn-w005", "ncn-w006")
 				trouble(o)
-				time.Sleep(24 * time.Hour)
+				time.Sleep(24 * time.Hour) // the trouble is a day old when the timer runs
 
 				o.passNight(nightly + " --max-unavailable 2")
 

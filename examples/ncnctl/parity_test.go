@@ -237,7 +237,8 @@ func TestAllEntriesHaveEqualEffects(t *testing.T) {
 				failsJob := faultyStep != "" && faultyStep != "final-probe" // a leftover probe pod only warns
 				assert.Equal(t, failsJob, got.WasContinued)
 				assert.Equal(t, r.installs, got.Installs)
-				assert.Equal(t, isDetour || slices.Contains(steps, "check-fabric"), got.Checked)
+				runsCheck := isDetour || slices.Contains(steps, "check-fabric")
+				assert.Equal(t, runsCheck, got.Checked)
 				assert.Equal(t, clean.NextImage, got.NextImage)
 			}
 
@@ -319,7 +320,7 @@ func TestAllEntriesRefuseAlike(t *testing.T) {
 					if tt.setUp != nil {
 						tt.setUp(trial)
 					}
-					time.Sleep(time.Minute)
+					time.Sleep(time.Minute) // let the setup take effect
 
 					require.False(o.t, entry.start(trial, tt.request))
 

@@ -67,7 +67,7 @@ func TestLogLimitsLinesAboutAWait(t *testing.T) {
 		require.Equal(t, 2, strings.Count(s.String(), "the last image"), "a long wait is never silent")
 
 		send(lifecycle.Event{Type: lifecycle.EventResult, Step: "nexus-images", Outcome: lifecycle.OutcomeDone})
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour) // a wait that has ended is not repeated
 		require.Equal(t, 2, strings.Count(s.String(), "the last image"))
 		require.NotContains(t, s.String(), "\x1b")
 	})
@@ -80,7 +80,7 @@ func TestQuietReportsOnlyLongWaits(t *testing.T) {
 		time.Sleep(logLongWaitAfter - time.Second)
 		require.Empty(t, s.String())
 
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute) // now the wait counts as long
 		send(lifecycle.Event{Type: lifecycle.EventResult, Step: "drain", Outcome: lifecycle.OutcomeDone})
 		send(lifecycle.Event{Type: lifecycle.EventHostEnd, Outcome: lifecycle.OutcomeDone})
 		require.Regexp(t, `^\S+ worker1: Drain: waiting for a pod\n$`, s.String())
@@ -95,7 +95,7 @@ func TestFailureIsShownDuringALongCleanup(t *testing.T) {
 					Type: lifecycle.EventResult, Step: "flash", Outcome: lifecycle.OutcomeFailed, Detail: "no power",
 				})
 				send(lifecycle.Event{Type: lifecycle.EventStep, Step: "tidy"})
-				time.Sleep(time.Hour)
+				time.Sleep(time.Hour) // the cleanup is still running
 
 				require.Equal(t, 1, strings.Count(s.text(), "flash: no power"))
 			})
@@ -106,7 +106,7 @@ func TestFailureIsShownDuringALongCleanup(t *testing.T) {
 func TestServerLogsTheCauseOfAFailure(t *testing.T) {
 	withDisplay(t, inServer, func(t *testing.T, s *screen, send func(lifecycle.Event)) {
 		send(lifecycle.Event{Type: lifecycle.EventHostEnd, Outcome: lifecycle.OutcomeFailed, Detail: "no power"})
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour) // long enough for any repetition
 
 		require.Equal(t, 1, strings.Count(s.String(), "no power"))
 	})
@@ -195,21 +195,24 @@ func TestTableShowsAFailureWhileTheNodeCleansUp(t *testing.T) {
 }
 
 func TestOnlyAStoppedRebuildMayLeaveItsNodeArmed(t *testing.T) {
-	for command, mayBeArmed := range map[string]bool{"reboot": false, "rebuild": true} {
-		t.Run(command, func(t *testing.T) {
-			atTerminal(t, func(o operator) {
-				o.expect(exitFailed, command+" worker1 --confirm worker1 --timeout 90s")
-				status, err := job.New(o.site.Journal).Get(o.t.Context(), o.newestJob().ID, job.WithSteps)
-				require.NoError(o.t, err)
+	// stopAndPrint stops the command halfway, and returns what ncnctl prints about its node.
+	stopAndPrint := func(o operator, command string) string {
+		o.expect(exitFailed, command+" --confirm worker1 --timeout 90s")
+		status, err := job.New(o.site.Journal).Get(o.t.Context(), o.newestJob().ID, job.WithSteps)
+		require.NoError(o.t, err)
 
-				var stderr strings.Builder
-				newApp(globalFlags{}, nil, nil, io.Discard, &stderr, noEnv).printStatesOfRunningHosts(status)
-
-				require.Contains(o.t, stderr.String(), "UNFINISHED")
-				require.Equal(o.t, mayBeArmed, strings.Contains(stderr.String(), "armed"))
-			})
-		})
+		var stderr strings.Builder
+		newApp(globalFlags{}, nil, nil, io.Discard, &stderr, noEnv).printStatesOfRunningHosts(status)
+		require.Contains(o.t, stderr.String(), "UNFINISHED")
+		return stderr.String()
 	}
+
+	t.Run("reboot", func(t *testing.T) {
+		atTerminal(t, func(o operator) { require.NotContains(o.t, stopAndPrint(o, "reboot worker1"), "armed") })
+	})
+	t.Run("rebuild", func(t *testing.T) {
+		atTerminal(t, func(o operator) { require.Contains(o.t, stopAndPrint(o, "rebuild worker1"), "armed") })
+	})
 }
 
 func TestRetriedNodeIsNotSaidToBeUntouched(t *testing.T) {

@@ -46,9 +46,10 @@ func TestAdviceBringsTheNodeBack(t *testing.T) {
 					o.failAt(tt.host, step)
 					code, next := o.runConfirmed(command)
 					o.clearFault()
-					time.Sleep(time.Hour)
+					time.Sleep(time.Hour) // let a boot that has begun finish
 
-					// If the node still has its files, a change after the failure must survive, too.
+					// If the node still has its files, a change after the failure must survive,
+					// too.
 					machine := o.Machine(tt.host)
 					text, _ := machine.ReadFile(keptFileOf(tt.host))
 					if machine.IsUp() && string(text) == want {
@@ -69,7 +70,8 @@ func TestAdviceBringsTheNodeBack(t *testing.T) {
 	}
 }
 
-// listStepsWithCalls runs a command on a new cluster, and returns the steps that called the cluster.
+// listStepsWithCalls runs a command on a new cluster, and returns the steps that called the
+// cluster.
 func listStepsWithCalls(t *testing.T, release fakes.Release, command string) (steps []string) {
 	onCSMCluster(t, release, func(o operator) {
 		o.OnCall(func(c fakes.Call) error {
@@ -107,7 +109,7 @@ func TestRecoveryGuide(t *testing.T) {
 		bmc := power.BMC{Host: o.Machine(host).BMC()}
 		require.NoError(o.t, power.TurnOff(fakes.AllowUnsafe(o.t.Context()), o.Power(), bmc))
 		require.NoError(o.t, o.Machine(host).ReplaceDisks())
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour) // until the cluster has noticed
 	}
 	const workers, badImage = "rebuild ncn-w001 ncn-w002 ncn-w003", "ncn-images/k8s/0.1.110"
 

@@ -101,15 +101,16 @@ func TestDiskFlagNamesTheDisksOfOneNode(t *testing.T) {
 // The advice leads to --disk, both for a new command and for a job that was refused. No advised
 // command chooses a disk by itself.
 func TestAdviceAsksForTheDisksOfADeadNode(t *testing.T) {
-	for name, isDetached := range map[string]bool{"new command": false, "existing job": true} {
+	tests := map[string]func(operator) string{
+		"new command":  func(operator) string { return "rebuild worker1" },
+		"existing job": func(o operator) string { return "continue " + o.detach("rebuild worker1 --confirm worker1") },
+	}
+	for name, prepareCommand := range tests {
 		t.Run(name, func(t *testing.T) {
 			onKubeadmCluster(t, withBMCs, func(o operator) {
 				system, _ := o.diskIDs("worker1")
 				o.expect(exitOK, "step backup worker1")
-				command := "rebuild worker1"
-				if isDetached {
-					command = "continue " + o.detach("rebuild worker1 --confirm worker1")
-				}
+				command := prepareCommand(o)
 				o.turnOff("worker1")
 
 				_, next := o.runConfirmed(command)
@@ -144,8 +145,8 @@ func TestAdviceBringsBackANodeWhoseInstallerFailed(t *testing.T) {
 					if code == exitOK {
 						break
 					}
-					time.Sleep(10 * time.Minute)
-					slices.Reverse(next) // a node that stays unreachable needs the alternative
+					time.Sleep(10 * time.Minute) // let a boot that has begun finish
+					slices.Reverse(next)         // a node that stays unreachable needs the alternative
 					code, next = o.runConfirmed(o.findCommand(next, "continue"))
 				}
 

@@ -46,14 +46,14 @@ func TestRollbackOfACanaryPausesTheUpgradeAndOffersToCancelIt(t *testing.T) {
 		require.Empty(o.t, o.getJob(id).Paused, "neither a dry run nor a declined prompt pauses the upgrade")
 
 		next := o.expectConfirmed(exitOK, "rollback worker1 --confirm worker1")
-		time.Sleep(3 * time.Hour)
+		time.Sleep(3 * time.Hour) // long enough for an unpaused upgrade to reach worker2
 
 		require.Equal(o.t, "debian/12", o.runningImage("worker1"))
 		require.Equal(o.t, "debian/12", o.runningImage("worker2"))
 		require.Contains(o.t, next, "continue "+id)
 
 		o.expectConfirmed(exitOK, o.findCommand(next, "cancel "+id))
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute) // until the server has seen the request
 		require.Equal(o.t, lifecycle.StateCanceled, o.getJob(id).State)
 	})
 }
@@ -78,7 +78,7 @@ func TestRollbackPausesAnUpgradeThatIsInItsWay(t *testing.T) {
 				id := o.upgradeInServer(tt.nodes, "restore")
 
 				_, stderr := o.expect(tt.want, tt.command)
-				time.Sleep(3 * time.Hour)
+				time.Sleep(3 * time.Hour) // long enough for an unpaused upgrade to reach the last node
 
 				require.Contains(o.t, stderr, "cancel "+id)
 				require.Equal(o.t, 1, o.Machine(tt.nodes[2]).Generation())

@@ -165,7 +165,7 @@ func TestScreenOfAFailedUpgrade(t *testing.T) {
 		fmt.Fprint(s, "Upgrading"+afterPrompt)
 		requireGolden(o.t, "upgrade-failed", s)
 
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour) // the operator looks an hour later
 		requireGolden(o.t, "nodes", o.watchScreen(exitOK, "nodes", ""))
 		requireGolden(o.t, "jobs", o.watchScreen(exitOK, "jobs", ""))
 	})

@@ -123,7 +123,8 @@ func startScriptLab(env *testscript.Env) error {
 
 func labOf(ts *testscript.TestScript) *lab.Lab { return ts.Value(labKey{}).(*lab.Lab) }
 
-// checkInvariants implements "invariants": no invariant of the library may have been broken in the lab.
+// checkInvariants implements "invariants": no invariant of the library may have been broken in the
+// lab.
 func checkInvariants(ts *testscript.TestScript, _ bool, _ []string) {
 	if violations := labOf(ts).Violations(); len(violations) > 0 {
 		ts.Fatalf("broken invariants: %v", violations)
@@ -195,9 +196,9 @@ func parseFault(ts *testscript.TestScript, text string) (f lab.Fault) {
 	return f
 }
 
-// holdRuns implements "hold": until "release", it blocks every run at the end of its power-on step, however
-// long the script's other commands take. It does so by making BSS hang for that node, so a command
-// that queries the node in the meantime waits for its timeout.
+// holdRuns implements "hold": until "release", it blocks every run at the end of its power-on step,
+// however long the script's other commands take. It does so by making BSS hang for that node, so a
+// command that queries the node in the meantime waits for its timeout.
 func holdRuns(ts *testscript.TestScript, _ bool, _ []string) {
 	gate := make(chan struct{})
 	open := sync.OnceFunc(func() { close(gate) })
@@ -221,8 +222,9 @@ func releaseRuns(ts *testscript.TestScript, _ bool, _ []string) {
 	(*ts.Value(releaseKey{}).(*func()))()
 }
 
-// fetchURL implements "fetch FILE PATH STATUS TO". It waits until FILE contains a server's URL, requests
-// PATH, checks the status, and saves the body as TO. With @NAME, the path is read from a file.
+// fetchURL implements "fetch FILE PATH STATUS TO". It waits until FILE contains a server's URL,
+// requests PATH, checks the status, and saves the body as TO. With @NAME, the path is read from a
+// file.
 func fetchURL(ts *testscript.TestScript, _ bool, args []string) {
 	base, err := os.ReadFile(ts.MkAbs(args[0]))
 	for end := time.Now().Add(waitTimeout); err != nil && time.Now().Before(end); time.Sleep(2 * time.Millisecond) {
@@ -267,8 +269,8 @@ func callControlAPI(ts *testscript.TestScript, _ bool, args []string) {
 	}
 }
 
-// stripCrayServices implements "plainsite [FILE]": it removes Cray services, credentials, BMCs and backups
-// from site.yaml, and appends FILE.
+// stripCrayServices implements "plainsite [FILE]": it removes Cray services, credentials, BMCs and
+// backups from site.yaml, and appends FILE.
 func stripCrayServices(ts *testscript.TestScript, _ bool, args []string) {
 	var f site.File
 	ts.Check(yaml.Unmarshal([]byte(ts.ReadFile("site.yaml")), &f))
@@ -287,7 +289,8 @@ func stripCrayServices(ts *testscript.TestScript, _ bool, args []string) {
 	ts.Check(os.WriteFile(ts.MkAbs("site.yaml"), text, 0o600))
 }
 
-// downloadNodeFiles implements "download NODE DIR TO": it copies the files below a directory of a node.
+// downloadNodeFiles implements "download NODE DIR TO": it copies the files below a directory of a
+// node.
 func downloadNodeFiles(ts *testscript.TestScript, _ bool, args []string) {
 	m := labOf(ts).Cluster().Machine(args[0])
 	ts.Check(copyNodeFiles(m, args[1], ts.MkAbs(args[2])))

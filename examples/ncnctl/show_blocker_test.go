@@ -26,7 +26,7 @@ func TestShowNamesTheBlockerAndTheOwner(t *testing.T) {
 		_, err = o.site.Journal.Acquire(ctx, "ncn-w001", "repair-7", "bob")
 		require.NoError(o.t, err)
 		go func() { _ = jobs.Execute(ctx, id) }()
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute) // until the job has recorded its blocker
 
 		_, stdout, _ = o.run("show", id)
 		require.Contains(o.t, stdout, "Owner: server-1")

@@ -229,7 +229,7 @@ func TestPrintedCommandsReturnAStandaloneHost(t *testing.T) {
 				for _, command := range slices.Concat(printed.details, printed.next) {
 					o.expectHostOutput(exitOK, command)
 				}
-				time.Sleep(time.Hour)
+				time.Sleep(time.Hour) // let a boot that has begun finish
 
 				require.Contains(o.t, printed.nextText(), tt.next)
 				require.Empty(o.t, o.locks())

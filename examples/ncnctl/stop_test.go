@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"io"
 	"strings"
 	"sync"
@@ -145,7 +144,7 @@ func (o operator) requireStaysPaused(cmd *backgroundCommand) {
 
 	changes := len(o.Calls())
 	o.serve()
-	time.Sleep(time.Hour)
+	time.Sleep(time.Hour) // long enough for the server to run an unpaused job
 	require.Len(o.t, o.Calls(), changes)
 	require.Equal(o.t, 1, o.Machine("ncn-w001").Generation())
 
@@ -209,7 +208,7 @@ func TestCtrlCIsAPauseIfAServerWasQuicker(t *testing.T) {
 		synctest.Wait()
 
 		cmd.closePipe()
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute) // let the command record the stop
 
 		require.True(o.t, o.newestJob().Stopped)
 		require.Empty(o.t, cmd.code, "the server is still in a step")
@@ -275,7 +274,15 @@ func TestStoppedServerAndWatchPauseNothing(t *testing.T) {
 }
 
 func TestContinueRefusesAJobWhoseActionIsMissing(t *testing.T) {
-	for name, isPaused := range map[string]bool{"paused": true, "failed": false} {
+	tests := map[string]func(t *testing.T, program *job.Service, id string){
+		"paused": func(t *testing.T, program *job.Service, id string) {
+			require.NoError(t, program.Pause(t.Context(), id, "lunch"))
+		},
+		"failed": func(t *testing.T, program *job.Service, id string) {
+			require.ErrorIs(t, program.Execute(t.Context(), id), lifecycle.Internal)
+		},
+	}
+	for name, haltJob := range tests {
 		t.Run(name, func(t *testing.T) {
 			onCSMCluster(t, fakes.CSM16, func(o operator) {
 				ctx := o.t.Context()
@@ -288,11 +295,7 @@ func TestContinueRefusesAJobWhoseActionIsMissing(t *testing.T) {
 				spec := ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{"ncn-w001"}, Role: ncn.Worker}
 				id, err := program.Submit(ctx, spec)
 				require.NoError(o.t, err)
-				if isPaused {
-					require.NoError(o.t, program.Pause(ctx, id, "lunch"))
-				} else {
-					require.Error(o.t, program.Execute(ctx, id))
-				}
+				haltJob(o.t, program, id)
 				before := o.newestJob()
 				changes := len(o.Calls())
 
@@ -313,29 +316,37 @@ func TestContinueRefusesAJobWhoseActionIsMissing(t *testing.T) {
 
 // A second Ctrl-C cancels the command's context.
 func TestSecondCtrlCConfirmsTheStopUnlessAnotherProcessExecutes(t *testing.T) {
-	for name, hasServer := range map[string]bool{"no server": false, "server": true} {
-		t.Run(name, func(t *testing.T) {
-			onCSMCluster(t, fakes.CSM16, func(o operator) {
-				id := o.detach(rebuildOne)
-				jobs := job.New(o.site.Journal, ncn.Kind(o.site))
-				if hasServer {
-					held, release := holdFirstCordon(o.t, o.Cluster)
-					defer release()
-					o.serve()
-					<-held
-				}
-				require.NoError(o.t, jobs.Stop(o.t.Context(), id, "interrupted"))
-				ctx, cancel := context.WithCancel(o.t.Context())
-				cancel()
+	pressCtrlCTwice := func(o operator, id string) error {
+		jobs := job.New(o.site.Journal, ncn.Kind(o.site))
+		require.NoError(o.t, jobs.Stop(o.t.Context(), id, "interrupted"))
+		ctx, cancel := context.WithCancel(o.t.Context())
+		cancel()
 
-				began := time.Now()
-				err := new(app).confirmStop(ctx, jobs, id, nil)
-
-				require.Equal(o.t, hasServer, errors.As(err, new(*unconfirmedStopError)), err)
-				require.Less(o.t, time.Since(began), 5*time.Second)
-			})
-		})
+		began := time.Now()
+		err := new(app).confirmStop(ctx, jobs, id, nil)
+		require.Less(o.t, time.Since(began), 5*time.Second)
+		return err
 	}
+
+	t.Run("no server", func(t *testing.T) {
+		onCSMCluster(t, fakes.CSM16, func(o operator) {
+			id := o.detach(rebuildOne)
+
+			require.NotErrorAs(o.t, pressCtrlCTwice(o, id), new(*unconfirmedStopError))
+		})
+	})
+
+	t.Run("server", func(t *testing.T) {
+		onCSMCluster(t, fakes.CSM16, func(o operator) {
+			id := o.detach(rebuildOne)
+			held, release := holdFirstCordon(o.t, o.Cluster)
+			defer release()
+			o.serve()
+			<-held
+
+			require.ErrorAs(o.t, pressCtrlCTwice(o, id), new(*unconfirmedStopError))
+		})
+	})
 }
 
 func TestCtrlCFinishesAnErasedMaster(t *testing.T) {

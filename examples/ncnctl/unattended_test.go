@@ -58,14 +58,14 @@ func TestUnattendedKeepsItsWindow(t *testing.T) {
 		o.requestReboots("ncn-w001", "ncn-w002")
 		o.expectNoChange(exitOK, command)
 
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour) // from midnight until the window opens
 		opened := time.Now()
 		o.expect(exitDeferred, command)
 		require.Less(o.t, time.Since(opened), time.Hour, "the command has waited for the next window")
 		require.Equal(o.t, []string{"ncn-w001"}, o.listRebooted())
 		o.expectNoChange(exitOK, command)
 
-		time.Sleep(time.Until(opened.Add(24 * time.Hour)))
+		time.Sleep(time.Until(opened.Add(24 * time.Hour))) // the next night's window
 		o.expect(exitOK, command)
 		require.Equal(o.t, []string{"ncn-w001", "ncn-w002"}, o.listRebooted())
 		require.Len(o.t, o.listJobs(), 2)
@@ -154,7 +154,7 @@ func TestUnattendedSaysHowLongANodeHasWaited(t *testing.T) {
 		o.requestReboots("ncn-w001")
 		o.Kubernetes().Cordon("ncn-w001", "ops")
 		o.passNight(nightly)
-		time.Sleep(90 * time.Minute)
+		time.Sleep(90 * time.Minute) // the node has now waited for more than a day
 
 		stdout, _ := o.expect(exitDeferred, nightly)
 		require.Contains(o.t, stdout, "ncn-w001 (for 1d)")
@@ -183,7 +183,7 @@ func TestUnattendedLeavesItsOwnNodeOut(t *testing.T) {
 		require.Equal(o.t, []string{"ncn-w002"}, o.listRebooted())
 
 		o.Machine("ncn-m001").Reboot()
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour) // let the node boot
 		stdout, _ := o.expect(exitOK, nightly)
 		require.NotContains(o.t, stdout, "still waiting")
 		o.expectNoChange(exitOK, nightly)

@@ -94,20 +94,26 @@ func TestPowerCommandForANodeOfAnotherJobHasAWayOut(t *testing.T) {
 }
 
 func TestDetachWarnsUnlessAServerTakesTheJob(t *testing.T) {
-	for name, hasServer := range map[string]bool{"server": true, "no server": false} {
-		t.Run(name, func(t *testing.T) {
-			atTerminal(t, func(o operator) {
-				if hasServer {
-					o.serve()
-					time.Sleep(time.Millisecond)
-				}
+	const command = "reboot worker1 --confirm worker1 --detach --window 22:00-23:00"
 
-				_, stderr := o.expect(exitOK, "reboot worker1 --confirm worker1 --detach --window 22:00-23:00")
+	t.Run("no server", func(t *testing.T) {
+		atTerminal(t, func(o operator) {
+			_, stderr := o.expect(exitOK, command)
 
-				require.Equal(o.t, !hasServer, strings.Contains(stderr, "WARNING"))
-			})
+			require.Contains(o.t, stderr, "WARNING")
 		})
-	}
+	})
+
+	t.Run("server", func(t *testing.T) {
+		atTerminal(t, func(o operator) {
+			o.serve()
+			time.Sleep(time.Millisecond) // let the server start
+
+			_, stderr := o.expect(exitOK, command)
+
+			require.NotContains(o.t, stderr, "WARNING")
+		})
+	})
 }
 
 func TestRepairOfANightlyFailureInTheMorningSucceeds(t *testing.T) {
@@ -116,7 +122,7 @@ func TestRepairOfANightlyFailureInTheMorningSucceeds(t *testing.T) {
 		o.requestReboots("worker1", "worker2")
 		o.refuseNode("worker1", ncn.Return)
 		o.expect(exitFailed, nightly)
-		time.Sleep(8 * time.Hour)
+		time.Sleep(8 * time.Hour) // the morning, after the window has closed
 		o.refuseNode("", ncn.Return)
 
 		_, stderr := o.expect(exitOK, "continue "+o.newestJob().ID)
@@ -125,7 +131,7 @@ func TestRepairOfANightlyFailureInTheMorningSucceeds(t *testing.T) {
 		require.Empty(o.t, o.locks())
 
 		boot := o.Machine("worker2").BootID()
-		time.Sleep(16 * time.Hour)
+		time.Sleep(16 * time.Hour) // the next night's window
 		o.expect(exitOK, nightly)
 		require.NotEqual(o.t, boot, o.Machine("worker2").BootID())
 	})
