@@ -163,7 +163,11 @@ func TestAuthorization(t *testing.T) {
 				} else {
 					require.Equal(t, want, w.Code, "%s %s: %s", route.Method, route.Path, w.Body)
 				}
-				require.Equal(t, w.Code == 401, w.Header().Get("WWW-Authenticate") != "")
+				if want == 401 {
+					require.NotEmpty(t, w.Header().Get("WWW-Authenticate"))
+				} else {
+					require.Empty(t, w.Header().Get("WWW-Authenticate"))
+				}
 			}
 		})
 	}

@@ -204,7 +204,7 @@ func TestPageInChromium(t *testing.T) {
 func setUpPageStages(t *testing.T) (embeddedServer, stages) {
 	flash := func(ctx context.Context) error {
 		lifecycle.NotifyWaiting(ctx, "the firmware", hostileHTML)
-		time.Sleep(10 * time.Minute)
+		time.Sleep(10 * time.Minute) // long enough to look at the running step
 		return lifecycle.Internal.Errorf("%s\n  the second line of the output", hostileHTML)
 	}
 	srv := newEmbeddedServer(t, fakes.Layout{Masters: 3, Workers: 5, Storage: 3, Compute: 1000},
@@ -230,7 +230,7 @@ func setUpPageStages(t *testing.T) (embeddedServer, stages) {
 			var run api.RunProgress
 			_ = json.Unmarshal(reply.Body.Bytes(), &run) // the host may have no run yet
 			if slices.ContainsFunc(run.Steps, func(s api.StepProgress) bool { return s.ID == step && s.Current }) {
-				time.Sleep(time.Minute)
+				time.Sleep(time.Minute) // let the step report its wait
 				return
 			}
 		}

@@ -35,7 +35,7 @@ func (e embeddedServer) addDocs(t *testing.T, version string) string {
 
 	path := filepath.Join(e.Docs, "docs-csm-"+version+".rpm")
 	require.NoError(t, os.WriteFile(path, fakes.BuildEmptyRPM("docs-csm", version, "1", "noarch"), 0o600))
-	time.Sleep(time.Minute)
+	time.Sleep(time.Minute) // so that this package is the newest
 	require.NoError(t, os.Chtimes(path, time.Now(), time.Now()))
 	return path
 }

@@ -30,7 +30,7 @@ func TestCRUSMessagesAreCompleteAndNameNodes(t *testing.T) {
 		compute.CreateBOSTemplate("cos-2.5", "to-upgrade")
 		compute.SetBootFault(broken, memcompute.NeverBoots)
 		compute.PowerOff(dead)
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour) // until Slurm has noticed the dead node
 
 		session := crus.Session{Groups: cluster.Groups(), Boot: cluster.BOS(), WLM: cluster.Slurm()}
 		jobs := job.New(cluster.Journal(), crus.Kind(session))
@@ -115,7 +115,8 @@ func TestCRUSRequestNamesWrongFields(t *testing.T) {
 		require.True(t, spec.RebootCurrent)
 	})
 
-	// Each case replaces a part of the valid request. If field is empty, no single field is at fault.
+	// Each case replaces a part of the valid request. If field is empty, no single field is at
+	// fault.
 	tests := map[string]struct{ from, to, field string }{
 		"zero step size":          {`30`, `0`, "upgrade_step_size"},
 		"quoted step size":        {`30`, `"30"`, "upgrade_step_size"},
@@ -143,11 +144,13 @@ func TestCRUSRequestNamesWrongFields(t *testing.T) {
 
 			require.ErrorIs(t, err, lifecycle.Invalid, text)
 			var wrong crus.FieldErrors
-			require.Equal(t, tt.field != "", errors.As(err, &wrong), text)
-			if tt.field != "" {
-				require.Len(t, wrong, 1, "%s: %v", text, err)
-				require.NotEmpty(t, wrong[tt.field], "%s: %v", text, err)
+			if tt.field == "" {
+				require.NotErrorAs(t, err, &wrong, text)
+				return
 			}
+			require.ErrorAs(t, err, &wrong, text)
+			require.Len(t, wrong, 1, "%s: %v", text, err)
+			require.NotEmpty(t, wrong[tt.field], "%s: %v", text, err)
 		})
 	}
 }

@@ -71,7 +71,7 @@ func (e embeddedServer) backUpAndTurnOff(t *testing.T, node string) {
 	require.NoError(t, ncn.Backup(t.Context(), e.Site.Host(node)))
 	bmc := power.BMC{Host: e.cluster.Machine(node).BMC()}
 	require.NoError(t, power.TurnOff(fakes.AllowUnsafe(t.Context()), e.Site.Power, bmc))
-	time.Sleep(time.Hour)
+	time.Sleep(time.Hour) // until the cluster has noticed
 }
 
 // ncnRequest wraps the JSON of an ncn.Spec in a body for POST /jobs.

@@ -170,7 +170,7 @@ func TestJobsOfTheSpecificationShareTheSitesLimit(t *testing.T) {
 		for _, host := range []string{"ncn-m002", "ncn-w001", "ncn-w002"} {
 			srv.expect(t, 202, "POST /ncn/reboot", `{"hosts": ["`+host+`"]}`)
 		}
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute) // until all three jobs have requested their locks
 
 		var states []ncn.LockState
 		for _, lock := range srv.locks(t) {
@@ -178,7 +178,7 @@ func TestJobsOfTheSpecificationShareTheSitesLimit(t *testing.T) {
 		}
 		require.Equal(t, []ncn.LockState{ncn.LockRunning, ncn.LockRunning, ncn.LockWaiting}, states)
 
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour) // until all three jobs have finished
 		require.Empty(t, srv.locks(t))
 	})
 }

@@ -93,7 +93,8 @@ func flowRows() map[string]rowCheck {
 		"K8s end-to-end flow, master": expectFullRebuild(master),
 		"note: wait for boot": expectSteps(worker, reboot, "boot").
 			alsoExpect(worker, reboot, func(t require.TestingT, _ *serverFixture, c nodeChange) {
-				require.True(t, c.nodeAfter.Up && c.nodeAfter.Finished)
+				require.True(t, c.nodeAfter.Up)
+				require.True(t, c.nodeAfter.Finished)
 				require.NotEqual(t, c.nodeBefore.BootID, c.nodeAfter.BootID)
 			}),
 		"after all nodes: /ncn/kubernetes/post-upgrade": expectPostUpgrade("kubernetes"),
@@ -355,7 +356,8 @@ func jobRows(kind, host string) map[string]rowCheck {
 	return map[string]rowCheck{
 		where + "POST " + path: func(t require.TestingT, srv *serverFixture) {
 			srv.runJob(t, kind, host)
-			require.Equal(t, kind == "rebuild", srv.findNode(host).Generation == 2)
+			wantGeneration := map[string]int{"reboot": 1, "rebuild": 2}
+			require.Equal(t, wantGeneration[kind], srv.findNode(host).Generation)
 		},
 		where + "GET " + path + "/{id}": func(t require.TestingT, srv *serverFixture) {
 			status := srv.runJob(t, kind, host)

@@ -60,7 +60,7 @@ func TestRunReportsWaitReasonAndFailure(t *testing.T) {
 			args, _ := json.Marshal(task.Params)
 			do := func(ctx context.Context) error {
 				lifecycle.NotifyWaiting(ctx, "the firmware", "40% are written")
-				time.Sleep(5 * time.Minute)
+				time.Sleep(5 * time.Minute) // long enough to look at the running step
 				return &lifecycle.ExitError{Command: "flash", Status: 3, Stderr: "bad checksum"}
 			}
 			return []lifecycle.Step{{Effect: lifecycle.Idempotent, Args: args, Do: do}}

@@ -119,7 +119,8 @@ func TestSeeds(t *testing.T) {
 func readReasons(t *testing.T) map[string]string {
 	reasons := map[string]string{}
 	for pair := range slices.Chunk(readLines(t, "testdata/differs.txt"), 2) {
-		require.True(t, len(pair) == 2 && strings.HasPrefix(pair[1], "  "), "%s has no reason", pair[0])
+		require.Len(t, pair, 2, "%s has no reason", pair[0])
+		require.Regexp(t, `^  `, pair[1], "%s has no indented reason", pair[0])
 		reasons[pair[0]] = strings.TrimSpace(pair[1])
 	}
 	return reasons

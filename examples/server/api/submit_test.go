@@ -145,7 +145,7 @@ func TestEveryControlWorksUnderJobs(t *testing.T) {
 		require.Equal(t, "waiting: done skipped held held", srv.settle(t, path))
 
 		control("hosts/ncn-w003/release", "")
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute) // until the job has seen the request
 		require.Equal(t, "running", getJSON[api.JobSummaries](t, srv, "/jobs").Jobs[0].Activity)
 
 		control("stop", why)

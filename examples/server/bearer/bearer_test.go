@@ -49,9 +49,10 @@ func (i *issuer) RoundTrip(*http.Request) (*http.Response, error) {
 		return nil, errors.New("connection refused")
 	}
 
+	// The verifier must skip a key of a type that it does not support, and use the others.
+	unsupported := object{"kty": "OKP", "crv": "Ed448", "x": "AA"}
 	w := httptest.NewRecorder()
-	unknown := object{"kty": "OKP", "crv": "Ed448", "x": "AA"}
-	err := json.NewEncoder(w).Encode(object{"keys": []any{unknown, i.key.Public()}})
+	err := json.NewEncoder(w).Encode(object{"keys": []any{unsupported, i.key.Public()}})
 	return w.Result(), err
 }
 
@@ -77,8 +78,6 @@ func (i *issuer) newRequest(t *testing.T, claims object) *http.Request {
 	r.Header.Set("Authorization", "Bearer "+token)
 	return r
 }
-
-func kindOf(_ api.Caller, err error) lifecycle.Kind { return lifecycle.KindOf(err) }
 
 // The claims are those of keycloak_setup.py in CSM's keycloak-installer.
 func TestServerAcceptsTheTokenOfCSM(t *testing.T) {
@@ -110,9 +109,9 @@ func TestOnlyConfiguredClaimsGrantScopes(t *testing.T) {
 		claims object
 		want   []string
 	}{
-		"roles by default":       {config: bearer.Config{}, claims: roles("shasta", "admin")},
-		"role of another client": {config: bearer.Config{Claims: csm}, claims: roles("grafana", "admin")},
-		"scope, not configured":  {config: bearer.Config{Claims: csm}, claims: object{"scope": "admin"}},
+		"roles are ignored by default": {claims: roles("shasta", "admin")},
+		"role of another client":       {config: bearer.Config{Claims: csm}, claims: roles("grafana", "admin")},
+		"scope, not configured":        {config: bearer.Config{Claims: csm}, claims: object{"scope": "admin"}},
 		"users may read": {
 			config: bearer.Config{Claims: csm, Read: "user"}, claims: roles("shasta", "user"), want: []string{api.Read},
 		},
@@ -128,8 +127,8 @@ func TestOnlyConfiguredClaimsGrantScopes(t *testing.T) {
 
 			caller, err := keycloak.newVerifier(tt.config).Authorize(keycloak.newRequest(t, tt.claims))
 
-			require.NoError(t, err, name)
-			assert.Equal(t, api.Caller{Name: "someone", Scopes: tt.want}, caller, name)
+			require.NoError(t, err)
+			assert.Equal(t, api.Caller{Name: "someone", Scopes: tt.want}, caller)
 		})
 	}
 }
@@ -138,15 +137,24 @@ func TestTokenThatIsNotValidYetIsRefused(t *testing.T) {
 	keycloak := newIssuer()
 	early := keycloak.newRequest(t, object{"nbf": time.Now().Add(time.Hour).Unix()})
 
-	require.Equal(t, lifecycle.Unauthenticated, kindOf(keycloak.newVerifier(bearer.Config{}).Authorize(early)))
+	_, err := keycloak.newVerifier(bearer.Config{}).Authorize(early)
+
+	require.Equal(t, lifecycle.Unauthenticated, lifecycle.KindOf(err))
 }
 
 func TestForgedTokensDoNotCauseAFetchEach(t *testing.T) {
-	for isDown, want := range map[bool]lifecycle.Kind{false: lifecycle.Unauthenticated, true: lifecycle.Unavailable} {
-		t.Run(string(want), func(t *testing.T) {
+	tests := map[string]struct {
+		isDown bool
+		want   lifecycle.Kind
+	}{
+		"issuer is up":   {want: lifecycle.Unauthenticated},
+		"issuer is down": {isDown: true, want: lifecycle.Unavailable},
+	}
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				keycloak := newIssuer()
-				keycloak.isDown = isDown
+				keycloak.isDown = tt.isDown
 				verifier := keycloak.newVerifier(bearer.Config{})
 
 				for range 60 {
@@ -155,7 +163,10 @@ func TestForgedTokensDoNotCauseAFetchEach(t *testing.T) {
 					var requests sync.WaitGroup
 					for _, forger := range []*issuer{newIssuer(), sameID} {
 						r := forger.newRequest(t, nil)
-						requests.Go(func() { assert.Equal(t, want, kindOf(verifier.Authorize(r))) })
+						requests.Go(func() {
+							_, err := verifier.Authorize(r)
+							assert.Equal(t, tt.want, lifecycle.KindOf(err))
+						})
 					}
 					requests.Wait()
 					time.Sleep(time.Second)
@@ -168,23 +179,29 @@ func TestForgedTokensDoNotCauseAFetchEach(t *testing.T) {
 }
 
 func TestKeysFollowTheIssuer(t *testing.T) {
+	const minFetchInterval = 10 * time.Second
+
 	synctest.Test(t, func(t *testing.T) {
 		keycloak := newIssuer()
 		verifier := keycloak.newVerifier(bearer.Config{})
-		require.Empty(t, kindOf(verifier.Authorize(keycloak.newRequest(t, nil))))
+		_, err := verifier.Authorize(keycloak.newRequest(t, nil))
+		require.NoError(t, err)
 
 		keycloak.key = newIssuer().key
-		time.Sleep(10 * time.Second)
-		token := keycloak.newRequest(t, nil)
-		require.Empty(t, kindOf(verifier.Authorize(token)), "a new key")
+		time.Sleep(minFetchInterval)
+		request := keycloak.newRequest(t, nil)
+		_, err = verifier.Authorize(request)
+		require.NoError(t, err, "a new key is fetched")
 
 		keycloak.isDown = true
-		time.Sleep(10 * time.Minute)
-		require.Empty(t, kindOf(verifier.Authorize(token)), "Keycloak's node is being rebuilt")
+		time.Sleep(10 * time.Minute) // Keycloak's node is being rebuilt
+		_, err = verifier.Authorize(request)
+		require.NoError(t, err, "the cached key stays in use")
 
 		keycloak.isDown = false
 		keycloak.key = newIssuer().key
-		time.Sleep(10 * time.Second)
-		require.Equal(t, lifecycle.Unauthenticated, kindOf(verifier.Authorize(token)), "a withdrawn key")
+		time.Sleep(minFetchInterval)
+		_, err = verifier.Authorize(request)
+		require.Equal(t, lifecycle.Unauthenticated, lifecycle.KindOf(err), "a withdrawn key is refused")
 	})
 }

@@ -111,9 +111,9 @@ func TestRunNeedsAttentionUntilItsNodeIsWorkedOnAgain(t *testing.T) {
 		_, jobs, collector := setUp(t)
 
 		for _, host := range []string{"ncn-w001", "nid000001"} {
-			require.Error(t, jobs.Run(t.Context(), flash{host, lifecycle.Unknown}))
+			require.ErrorIs(t, jobs.Run(t.Context(), flash{host, lifecycle.Unknown}), lifecycle.Unknown)
 		}
-		require.Error(t, jobs.Run(t.Context(), flash{"ncn-w002", lifecycle.Internal}))
+		require.ErrorIs(t, jobs.Run(t.Context(), flash{"ncn-w002", lifecycle.Internal}), lifecycle.Internal)
 		for range 5 { // read-only runs do not repair a node
 			require.NoError(t, jobs.Run(t.Context(), ncn.Spec{Op: ncn.OpValidate, Hosts: []string{"ncn-w001"}}))
 		}
@@ -136,7 +136,7 @@ func TestArmedNodesAreReadFromBSSAndNeverGuessed(t *testing.T) {
 		cluster.Hang(fakes.Match{Op: fakes.BSSGet})
 		require.InDelta(t, 1, scrapeMetrics(t, collector)["nodes_armed"], 0, "the value is still cached")
 
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute) // the cached value expires
 		values := scrapeMetrics(t, collector)
 		assert.NotContains(t, values, "nodes_armed")
 		assert.Subset(t, values, map[string]float64{"collector_success nodes_armed": 0, "collector_success jobs": 1})
@@ -154,8 +154,8 @@ func TestLockNamesItsJobAndItsPendingItems(t *testing.T) {
 		began := time.Now()
 		id, err := jobs.Submit(t.Context(), ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"ncn-w001"}})
 		require.NoError(t, err)
-		require.Error(t, jobs.Execute(t.Context(), id))
-		time.Sleep(time.Hour)
+		require.ErrorIs(t, jobs.Execute(t.Context(), id), lifecycle.Internal)
+		time.Sleep(time.Hour) // so that the lock's start differs from the time of the scrape
 
 		values := scrapeMetrics(t, metrics.New(site, jobs, nil))
 
@@ -178,7 +178,7 @@ func TestWaitOfADeferredNodeIsMeasuredAcrossJobs(t *testing.T) {
 			_, err := timer.Run(t.Context())
 			require.ErrorIs(t, err, lifecycle.Deferred)
 			require.InDelta(t, began.Unix(), scrapeMetrics(t, collector)[gauge], 60)
-			time.Sleep(time.Hour)
+			time.Sleep(time.Hour) // so that the next job starts at another time
 		}
 
 		cluster.Kubernetes().Uncordon("ncn-w001")
