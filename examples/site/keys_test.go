@@ -7,6 +7,7 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
+	"io/fs"
 	"maps"
 	"net"
 	"os"
@@ -135,10 +136,19 @@ func TestBucketTakesKeysOrARole(t *testing.T) {
 	require.NoError(t, l.SetSecret("default", "config-data-s3-credentials", data))
 	bucket := "s3: {endpoint: '" + s.File.S3.Endpoint +
 		"', plainHTTP: true, pathStyle: true, bucket: config-data, roleARN: '%s'}"
-	for role, works := range map[string]bool{"": false, lab.RoleARN: true, lab.RoleARN + "2": false} {
-		t.Run(cmp.Or(role, "wrong keys and no role"), func(t *testing.T) {
-			err := backup.CheckStoreRoundTrip(t.Context(), loadWith(t, l, fmt.Sprintf(bucket, role)).NCN.Backups)
-			require.Equal(t, works, err == nil, "role %q: %v", role, err)
+	tests := map[string]struct {
+		role    string
+		wantErr error
+	}{
+		"wrong keys and no role": {wantErr: lifecycle.Unauthenticated},
+		"the lab's role":         {role: lab.RoleARN},
+		"another role":           {role: lab.RoleARN + "2", wantErr: lifecycle.Denied},
+	}
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			store := loadWith(t, l, fmt.Sprintf(bucket, tt.role)).NCN.Backups
+
+			require.ErrorIs(t, backup.CheckStoreRoundTrip(t.Context(), store), tt.wantErr)
 		})
 	}
 }
@@ -174,7 +184,7 @@ func TestRebuildKeepsThePathsOfTheSite(t *testing.T) {
 	require.NoError(t, node.PutFile("/opt/other", fakes.File{Mode: 0o644}))
 
 	s := loadWith(t, l, "archive: {paths: {worker: [/opt/typo]}, require: [/opt/typo]}")
-	require.Error(t, ncn.Backup(t.Context(), s.NCN.Host(worker)))
+	require.ErrorIs(t, ncn.Backup(t.Context(), s.NCN.Host(worker)), lifecycle.Incomplete)
 	require.Nil(t, s.NCN.DisposablePaths)
 	require.Equal(t, []string{}, loadWith(t, l, "disposable: []").NCN.DisposablePaths, "turns the scan on for CSM")
 	s = loadWith(t, l, "archive: {paths: {worker: [/]}}")
@@ -186,7 +196,7 @@ func TestRebuildKeepsThePathsOfTheSite(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, "welcome", string(text))
 	_, err = node.ReadFile("/opt/other")
-	require.Error(t, err)
+	require.ErrorIs(t, err, fs.ErrNotExist)
 }
 
 func listBackupPrefixes(t *testing.T, s *site.Site) (prefixes []string) {
@@ -309,17 +319,23 @@ func TestRedfishTakesAnAuthorityAndASystem(t *testing.T) {
 	require.NoError(t, os.WriteFile(filepath.Join(filepath.Dir(l.SiteFile()), "bmc.pem"),
 		pem.EncodeToMemory(certificate), 0o600))
 
-	tests := map[string]bool{
-		"bmcs: {protocols: [redfish]}":                                             false,
-		"bmcs: {protocols: [redfish], ca: bmc.pem}":                                true,
-		"bmcs: {protocols: [redfish]}\nca: bmc.pem":                                true,
-		"bmcs: {protocols: [redfish], ca: bmc.pem, systems: {x3000c0s1b0: other}}": false,
+	tests := map[string]struct {
+		keys    string
+		wantErr error
+	}{
+		"no CA":         {keys: "bmcs: {protocols: [redfish]}", wantErr: lifecycle.Denied},
+		"the BMCs' CA":  {keys: "bmcs: {protocols: [redfish], ca: bmc.pem}"},
+		"the site's CA": {keys: "bmcs: {protocols: [redfish]}\nca: bmc.pem"},
+		"unknown system": {
+			keys:    "bmcs: {protocols: [redfish], ca: bmc.pem, systems: {x3000c0s1b0: other}}",
+			wantErr: lifecycle.Invalid,
+		},
 	}
-	for keys, works := range tests {
-		t.Run(keys, func(t *testing.T) {
-			err := readPowerState(t, loadWith(t, l, keys))
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			err := readPowerState(t, loadWith(t, l, tt.keys))
 
-			require.Equal(t, works, err == nil, "%s: %v", keys, err)
+			require.ErrorIs(t, err, tt.wantErr)
 		})
 	}
 }
@@ -362,11 +378,18 @@ func TestSiteFileNamesWorkflows(t *testing.T) {
 
 func TestCheckDefersItsNodeUnlessClusterWide(t *testing.T) {
 	l := startLab(t, lab.Config{})
-	for isClusterWide, want := range map[bool]string{false: "deferred", true: "failed"} {
-		t.Run(want, func(t *testing.T) {
+	tests := map[string]struct {
+		isClusterWide bool
+		want          string
+	}{
+		"node check":         {want: "needs-attention deferred\n"},
+		"cluster-wide check": {isClusterWide: true, want: "needs-attention failed\n"},
+	}
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
 			file := filepath.Join(t.TempDir(), "notification")
 			s := loadWith(t, l, fmt.Sprintf("notify: {run: 'echo $EVENT $STATE >%s'}\n"+
-				"checks: [{name: idle, before: planning, run: 'exit 1', clusterWide: %t}]", file, isClusterWide))
+				"checks: [{name: idle, before: planning, run: 'exit 1', clusterWide: %t}]", file, tt.isClusterWide))
 			spec := ncn.Spec{Op: ncn.OpReboot, Hosts: []string{worker}}
 			spec.Policy.MaxUnavailable.Count = 1
 
@@ -374,7 +397,7 @@ func TestCheckDefersItsNodeUnlessClusterWide(t *testing.T) {
 
 			notification, err := os.ReadFile(file)
 			require.NoError(t, err)
-			require.Equal(t, "needs-attention "+want+"\n", string(notification))
+			require.Equal(t, tt.want, string(notification))
 		})
 	}
 }

@@ -43,17 +43,17 @@ func TestReaderCannotKeepAnAdministratorFromANode(t *testing.T) {
 
 		cluster.FailGossTest(node, "clock")
 		validation := submit("validate", nil)
-		time.Sleep(30 * time.Minute)
+		time.Sleep(30 * time.Minute) // the validation keeps waiting for the failing test
 		require.Equal(t, lifecycle.StateOpen, status(validation).State)
 
 		boot := cluster.Machine(node).BootID()
 		rebuild := submit("rebuild", ncn.Waivers{"validate-before": "the rebuild is the repair"})
-		time.Sleep(25 * time.Minute)
+		time.Sleep(25 * time.Minute) // long enough to reinstall the node
 		require.NotEqual(t, boot, cluster.Machine(node).BootID())
 
-		time.Sleep(10 * time.Minute)
+		time.Sleep(10 * time.Minute) // until the rebuild reaches its own validation
 		second := submit("validate", nil)
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute) // let the second validation start
 		require.NotEqual(t, validation, second)
 		require.Equal(t, lifecycle.StateOpen, status(rebuild).State, "the rebuild waits for the failing test")
 		require.Equal(t, lifecycle.StateOpen, status(second).State)

@@ -109,7 +109,7 @@ func TestTimerSendsOnlyNewsAndAWeeklyReminder(t *testing.T) {
 		require.Empty(t, timer.runNight())
 
 		timer.Machine("ncn-w002").PowerOff()
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour) // until the node is NotReady
 		require.Contains(t, timer.runNight(), "ncn-w002")
 		require.Empty(t, timer.runNight())
 
@@ -265,7 +265,7 @@ func TestNightThatWaitsForAnInterruptedSoakIsReportedAsDeferred(t *testing.T) {
 		untilMidSoak, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
 		_, err := timer.site.Timer("nightly", timer.spec).Run(untilMidSoak)
-		require.Error(t, err)
+		require.ErrorIs(t, err, lifecycle.Timeout)
 
 		message := timer.runNight()
 
