@@ -145,8 +145,12 @@ func TestKubernetesInventoryRebootsTheLabsNode(t *testing.T) {
 
 	require.NoError(t, ncn.Reboot(t.Context(), plain.NCN.Host("ncn-w002")))
 
+	var rebooted []string
 	for _, m := range l.Cluster().Machines() {
-		require.Equal(t, m.Name() == "ncn-w002", m.BootID() != bootIDs[m.Name()], m.Name())
+		if m.BootID() != bootIDs[m.Name()] {
+			rebooted = append(rebooted, m.Name())
+		}
 	}
+	require.Equal(t, []string{"ncn-w002"}, rebooted)
 	require.Empty(t, l.Violations())
 }

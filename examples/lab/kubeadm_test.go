@@ -53,9 +53,15 @@ func TestKubeadmLabRebuildsAWorkerAndAMaster(t *testing.T) {
 			require.True(t, wasArmed.Load(), "the lab must see the orders in the journal")
 			require.Len(t, l.Nodes(), 6)
 			for _, n := range l.Nodes() {
-				require.True(t, n.Up && !n.Armed, n)
-				require.Equal(t, n.Name == name, n.Generation == 2, n)
-				require.Equal(t, n.Name == name, n.Image == "debian/12", n)
+				require.True(t, n.Up, n.Name)
+				require.False(t, n.Armed, n.Name)
+				if n.Name == name {
+					require.Equal(t, 2, n.Generation)
+					require.Equal(t, "debian/12", n.Image)
+				} else {
+					require.Equal(t, 1, n.Generation, n.Name)
+					require.NotEqual(t, "debian/12", n.Image, n.Name)
+				}
 			}
 
 			restored, err := l.Cluster().Machine(name).ReadFile("/etc/site/name")

@@ -126,22 +126,26 @@ func (w wireLog) checkOrder(t *testing.T) {
 			continue
 		}
 
-		pulls := e.Source == lab.SSH &&
-			slices.Contains([]string{"", "csm.pull-image", "ncn.inspect", "csm.has-resource"}, e.SSH.Command)
-		renewsJoin := e.Source == lab.SSH && strings.HasPrefix(e.Node, "ncn-m") && e.SSH.Command == "csm.renew-join"
-		isNodeLock := e.Source == lab.Kubernetes && strings.Contains(e.HTTP.Path, "/kube-system/configmaps") &&
-			strings.Contains(string(e.HTTP.Body), `"name":"lifecycle-maintenance-locks"`)
-		isOwnNode := e.What == "create nodes" && strings.Contains(string(e.HTTP.Body), `"name":"`+w.node.Name+`"`)
-		if isNodeLock || isOwnNode {
-			continue
+		switch e.Source {
+		case lab.HTTP: // these requests go to services, not to nodes
+		case lab.SSH:
+			allowed := []string{"", "csm.pull-image", "ncn.inspect", "csm.has-resource"}
+			if strings.HasPrefix(e.Node, "ncn-m") {
+				allowed = append(allowed, "csm.renew-join")
+			}
+			require.Contains(t, allowed, e.SSH.Command, "another node was changed: %+v", e)
+		case lab.Kubernetes:
+			body := string(e.HTTP.Body)
+			isNodeLock := strings.Contains(e.HTTP.Path, "/kube-system/configmaps") &&
+				strings.Contains(body, `"name":"lifecycle-maintenance-locks"`)
+			isOwnNode := e.What == "create nodes" && strings.Contains(body, `"name":"`+w.node.Name+`"`)
+			isFailover := strings.Contains(e.HTTP.Path+body, "-failover")
+			if !isNodeLock && !isOwnNode && !isFailover {
+				require.Equal(t, http.MethodGet, e.HTTP.Method, "another object was changed: %+v", e)
+			}
+		default:
+			t.Fatalf("another node was changed: %+v", e)
 		}
-
-		if e.Source == lab.Kubernetes {
-			isFailover := strings.Contains(e.HTTP.Path+string(e.HTTP.Body), "-failover")
-			require.True(t, e.HTTP.Method == http.MethodGet || isFailover, "another object was changed: %+v", e)
-			continue
-		}
-		require.True(t, pulls || renewsJoin || e.Source == lab.HTTP, "another node was changed: %+v", e)
 	}
 }
 
@@ -161,7 +165,8 @@ func (w wireLog) checkKubernetes(t *testing.T, oldNode kube.Node, cluster *fakes
 	evicted := 0
 	for i, e := range w.events {
 		if isRequest("create pods/eviction")(e) && e.HTTP.Status == http.StatusCreated {
-			require.True(t, cordon < i && i < wipe, "evicted between the cordon and the erasing")
+			require.Greater(t, i, cordon, "pods are evicted after the cordon")
+			require.Less(t, i, wipe, "pods are evicted before the wipe")
 			require.Contains(t, string(e.HTTP.Body), `"uid":`, "that pod, and not the next of its name")
 			evicted++
 		}

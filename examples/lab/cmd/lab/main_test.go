@@ -105,9 +105,15 @@ func TestCommandsChangeOnlyTheNamedNodes(t *testing.T) {
 	require.NoError(t, post("/lab/crash", "worker2"))
 	require.ErrorContains(t, post("/lab/crash", "worker9"), "worker9")
 
+	var needReboot, down []string
 	for _, m := range l.Cluster().Machines() {
-		_, err := m.Stat("/run/reboot-required")
-		require.Equal(t, m.Name() == "worker1", err == nil, m.Name())
-		require.Equal(t, m.Name() != "worker2", m.IsUp(), m.Name())
+		if _, err := m.Stat("/run/reboot-required"); err == nil {
+			needReboot = append(needReboot, m.Name())
+		}
+		if !m.IsUp() {
+			down = append(down, m.Name())
+		}
 	}
+	require.Equal(t, []string{"worker1"}, needReboot)
+	require.Equal(t, []string{"worker2"}, down)
 }
