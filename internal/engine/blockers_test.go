@@ -42,7 +42,7 @@ func TestBlockerIsNotRecordedAtEachPoll(t *testing.T) {
 					b.Set(tt.wait(poll), tt.text(poll))
 					time.Sleep(10 * time.Second)
 				}
-				time.Sleep(time.Minute)
+				time.Sleep(time.Minute) // until the last text is recorded
 				b.Close()
 
 				require.LessOrEqual(t, len(texts), tt.maxRecords)
@@ -64,7 +64,7 @@ func TestBlockerFollowsNestedWaitsAfterAFailedWrite(t *testing.T) {
 		})
 
 		b.Set("drain", "db-0")
-		time.Sleep(2 * time.Minute)
+		time.Sleep(2 * time.Minute) // until the text is recorded, as in each wait below
 		b.Set("API", "503")
 		time.Sleep(2 * time.Minute)
 		b.End("API")

@@ -127,10 +127,11 @@ func TestResumedRunEndsInSameState(t *testing.T) {
 				return lastRecord(t, j, "run-1"), appends, ending
 			}
 
-			want, total, _ := run(0, false)
+			const neverKilled, afterAppend, beforeAppend = 0, false, true
+			want, total, _ := run(neverKilled, afterAppend)
 			killed := 0
 			for kill := 2; kill <= total; kill++ { // 1 is the plan
-				for _, before := range []bool{true, false} {
+				for _, before := range []bool{beforeAppend, afterAppend} {
 					if end, _, ending := run(kill, before); ending {
 						require.Equal(t, want, end, "killed at %d", kill)
 						killed++
@@ -207,7 +208,7 @@ func TestCheckLeaseRetries(t *testing.T) {
 				require.Equal(t, tt.state, lifecycle.StateOf(err), "%v", err)
 				if tt.state == lifecycle.StateOpen {
 					require.NotContains(t, script.calls, "do z")
-					time.Sleep(time.Hour)
+					time.Sleep(time.Hour) // the journal is available again
 					script.on, script.fail = nil, nil
 					require.NoError(t, engine.Resume(t.Context(), "run-1", newTestPlanner(script),
 						engine.WithJournal(j)))
@@ -460,7 +461,7 @@ func TestRetryOfASupersededRun(t *testing.T) {
 	script := newScriptedPlan()
 	j := journal.NewMemory()
 	script.fail["before c"] = newTestError(lifecycle.Precondition)
-	require.Error(t, engine.Run(t.Context(), script.newPlan(), engine.WithJournal(j)))
+	require.ErrorIs(t, engine.Run(t.Context(), script.newPlan(), engine.WithJournal(j)), lifecycle.Incomplete)
 	script.fail = map[string]error{}
 	later := script.newPlan()
 	later.ID = "run-2"

@@ -25,7 +25,7 @@ func plannerOf(p *lifecycle.Plan) lifecycle.Planner {
 func TestResumedRunRepeatsGuards(t *testing.T) {
 	tests := map[string]struct {
 		interruptedIn string
-		failsLater    bool
+		guardErr      error // returned by the guard after the resume, and then by the run
 		want          []string
 	}{
 		"not interrupted": {want: []string{"other", "guard", "between", "guarded", "last"}},
@@ -33,8 +33,12 @@ func TestResumedRunRepeatsGuards(t *testing.T) {
 			interruptedIn: "other",
 			want:          []string{"other", "guard", "between", "guarded", "last"},
 		},
-		"between the steps":    {interruptedIn: "between", want: []string{"between", "guard", "guarded", "last"}},
-		"the guard now fails":  {interruptedIn: "between", failsLater: true, want: []string{"between", "guard"}},
+		"between the steps": {interruptedIn: "between", want: []string{"between", "guard", "guarded", "last"}},
+		"the guard now fails": {
+			interruptedIn: "between",
+			guardErr:      newTestError(lifecycle.Precondition),
+			want:          []string{"between", "guard"},
+		},
 		"in the guarded step":  {interruptedIn: "guarded", want: []string{"guarded", "last"}},
 		"past the guarded one": {interruptedIn: "last", want: []string{"last"}},
 	}
@@ -50,8 +54,8 @@ func TestResumedRunRepeatsGuards(t *testing.T) {
 					if id == tt.interruptedIn {
 						interrupt()
 					}
-					if id == "guard" && isResumed && tt.failsLater {
-						return newTestError(lifecycle.Precondition)
+					if id == "guard" && isResumed {
+						return tt.guardErr
 					}
 					return ctx.Err()
 				}}
@@ -74,7 +78,7 @@ func TestResumedRunRepeatsGuards(t *testing.T) {
 			}
 
 			require.Equal(t, tt.want, calls)
-			require.Equal(t, tt.failsLater, err != nil, "%v", err)
+			require.ErrorIs(t, err, tt.guardErr)
 		})
 	}
 }
@@ -97,7 +101,7 @@ func TestResumedRunKeepsTheOrderOfGuards(t *testing.T) {
 	}}
 	p.Steps[0].Effect = lifecycle.Idempotent
 	j := engine.WithJournal(journal.NewMemory())
-	require.Error(t, engine.Run(ctx, p, j))
+	require.ErrorIs(t, engine.Run(ctx, p, j), lifecycle.Canceled)
 	calls = nil
 
 	require.NoError(t, engine.Resume(t.Context(), p.ID, plannerOf(p), j))

@@ -322,24 +322,31 @@ func TestResumeAfterFailure(t *testing.T) {
 
 func TestResumeRefuses(t *testing.T) {
 	tests := map[string]struct {
-		planner func(*scriptedPlan) lifecycle.Planner
-		run     string
-		kind    lifecycle.Kind
+		planner           func(*scriptedPlan) lifecycle.Planner
+		run               string
+		kind              lifecycle.Kind
+		needsOnlyNewSteps bool
 	}{
 		"an unknown run": {run: "run-9", planner: newTestPlanner, kind: lifecycle.NotFound},
 		"no planner": {
 			run: "run-1", planner: func(*scriptedPlan) lifecycle.Planner { return nil }, kind: lifecycle.Invalid,
 		},
-		"a renamed step": {run: "run-1", kind: lifecycle.Conflict, planner: func(s *scriptedPlan) lifecycle.Planner {
-			p := s.newPlan()
-			p.Steps[1].ID = "x"
-			return plannerOf(p)
-		}},
-		"an extra step": {run: "run-1", kind: lifecycle.Conflict, planner: func(s *scriptedPlan) lifecycle.Planner {
-			p := s.newPlan()
-			p.Finally = append(p.Finally, s.newStep("y", lifecycle.Read))
-			return plannerOf(p)
-		}},
+		"a renamed step": {
+			run: "run-1", kind: lifecycle.Conflict, needsOnlyNewSteps: true,
+			planner: func(s *scriptedPlan) lifecycle.Planner {
+				p := s.newPlan()
+				p.Steps[1].ID = "x"
+				return plannerOf(p)
+			},
+		},
+		"an extra step": {
+			run: "run-1", kind: lifecycle.Conflict, needsOnlyNewSteps: true,
+			planner: func(s *scriptedPlan) lifecycle.Planner {
+				p := s.newPlan()
+				p.Finally = append(p.Finally, s.newStep("y", lifecycle.Read))
+				return plannerOf(p)
+			},
+		},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
@@ -350,7 +357,7 @@ func TestResumeRefuses(t *testing.T) {
 			err := engine.Resume(t.Context(), tt.run, tt.planner(script), engine.WithJournal(j))
 
 			require.ErrorIs(t, err, tt.kind)
-			require.Equal(t, tt.kind == lifecycle.Conflict, engine.NeedsOnlyNewSteps(err))
+			require.Equal(t, tt.needsOnlyNewSteps, engine.NeedsOnlyNewSteps(err))
 			require.NotContains(t, script.calls, "do b")
 		})
 	}
@@ -565,39 +572,45 @@ func TestCheckLease(t *testing.T) {
 // Once a run has changed its target, a check that gets no response is retried. Before the first
 // change, the run ends at once.
 func TestChecksAreRetriedAfterAChange(t *testing.T) {
-	for name, changed := range map[string]bool{"half-way": true, "at the beginning": false} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				began := time.Now()
-				checks := 0
-				away := func(context.Context) (bool, error) {
-					checks++
-					if time.Since(began) < 3*time.Minute {
-						return false, newTestError(lifecycle.Unavailable)
-					}
-					return false, nil
-				}
-				nothing := func(context.Context) error { return nil }
-				p := &lifecycle.Plan{ID: "r", Kind: "toy", Target: "n", Steps: []lifecycle.Step{
-					{ID: "b", Effect: lifecycle.Idempotent, Done: away, Do: nothing},
-				}}
-				if changed {
-					p.Steps = append([]lifecycle.Step{{ID: "a", Effect: lifecycle.Idempotent, Do: nothing}}, p.Steps...)
-				}
+	const outage = 3 * time.Minute
+	nothing := func(context.Context) error { return nil }
+	// runAfter runs the earlier steps, and then one whose check fails during the outage.
+	runAfter := func(t *testing.T, earlier ...lifecycle.Step) (checks int, err error) {
+		began := time.Now()
+		check := func(context.Context) (bool, error) {
+			checks++
+			if time.Since(began) < outage {
+				return false, newTestError(lifecycle.Unavailable)
+			}
+			return false, nil
+		}
+		checked := lifecycle.Step{ID: "b", Effect: lifecycle.Idempotent, Done: check, Do: nothing}
+		plan := &lifecycle.Plan{ID: "r", Kind: "toy", Target: "n", Steps: append(earlier, checked)}
 
-				err := engine.Run(t.Context(), p, engine.WithJournal(journal.NewMemory()))
-
-				if changed {
-					require.NoError(t, err)
-					require.InDelta(t, 180, time.Since(began).Seconds(), 5)
-					return
-				}
-				require.ErrorIs(t, err, lifecycle.Unavailable)
-				require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(err))
-				require.Equal(t, 1, checks)
-			})
-		})
+		err = engine.Run(t.Context(), plan, engine.WithJournal(journal.NewMemory()))
+		return checks, err
 	}
+
+	t.Run("after a change", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			began := time.Now()
+
+			_, err := runAfter(t, lifecycle.Step{ID: "a", Effect: lifecycle.Idempotent, Do: nothing})
+
+			require.NoError(t, err)
+			require.WithinDuration(t, began.Add(outage), time.Now(), 5*time.Second)
+		})
+	})
+
+	t.Run("before any change", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			checks, err := runAfter(t)
+
+			require.ErrorIs(t, err, lifecycle.Unavailable)
+			require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(err))
+			require.Equal(t, 1, checks)
+		})
+	})
 }
 
 func TestEventString(t *testing.T) {
