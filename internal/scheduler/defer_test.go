@@ -89,7 +89,7 @@ func TestFailedHostIsContinuedAfterTheTimeForStarts(t *testing.T) {
 		r := fleet.newRollout(rollout.Policy{NotAfter: time.Now().Add(time.Hour)}, hostNames(2))
 		require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(r.Run(t.Context(), engine.WithJournal(j))))
 
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour) // past NotAfter
 		fleet.fail = nil
 		require.ErrorIs(t, reopenAndRun(t, r, j), lifecycle.Deferred)
 

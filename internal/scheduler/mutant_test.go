@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/internal/test/mutant"
 	"github.com/ncnkit/lifecycle/job/rollout"
@@ -52,7 +53,8 @@ func TestMutantResumeLosesWidth(t *testing.T) {
 				fleet := newTestFleet()
 				j := journal.NewMemory()
 				r := fleet.newRollout(rollout.Policy{MaxConcurrent: 2}, hostNames(6))
-				require.Error(t, r.Run(t.Context(), engine.WithJournal(j), stopAfter(15*time.Minute)))
+				stopErr := r.Run(t.Context(), engine.WithJournal(j), stopAfter(15*time.Minute))
+				require.ErrorIs(t, stopErr, lifecycle.Canceled)
 
 				require.NoError(t, r.Run(t.Context(), engine.WithJournal(j)))
 

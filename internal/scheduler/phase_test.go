@@ -73,7 +73,7 @@ func TestAfterJobWaitsForAHeldHostAndCannotBeSkipped(t *testing.T) {
 
 		require.NoError(t, control.Hold(ctx, "w002", "DIMM"))
 		require.ErrorIs(t, control.Skip(ctx, rollout.AfterJob, "in a hurry"), lifecycle.Precondition)
-		time.Sleep(3 * time.Hour)
+		time.Sleep(3 * time.Hour) // long enough for the whole rollout
 		require.Equal(t, 2, fleet.countStartedHosts())
 
 		require.NoError(t, control.Skip(ctx, "w002", "DIMM"))

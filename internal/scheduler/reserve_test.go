@@ -122,16 +122,17 @@ func TestDeadlineForATurnCountsWhileNothingRuns(t *testing.T) {
 }
 
 func TestRequestGivesUpTheTurn(t *testing.T) {
-	for name, hangs := range map[string]bool{"Reserve blocks": false, "Reserve hangs": true} {
+	tests := map[string]func(context.Context, string) (string, error){
+		"Reserve blocks": func(context.Context, string) (string, error) { return "another job", nil },
+		"Reserve hangs": func(ctx context.Context, _ string) (string, error) {
+			<-ctx.Done()
+			return "", nil
+		},
+	}
+	for name, respond := range tests {
 		t.Run(name, func(t *testing.T) {
 			withReserver(t, func(t *testing.T, r *reserver) {
-				r.respond = func(ctx context.Context, _ string) (string, error) {
-					if hangs {
-						<-ctx.Done()
-						return "", nil
-					}
-					return "another job", nil
-				}
+				r.respond = respond
 				ctx := t.Context()
 				wait := r.start()
 				require.Equal(t, []string{"w001"}, r.turnsAfter(time.Minute))
@@ -181,17 +182,21 @@ func TestStopGivesUpAllTurns(t *testing.T) {
 }
 
 func TestClosedWindowGivesUpTheTurn(t *testing.T) {
-	for name, isSlow := range map[string]bool{"Reserve blocks": false, "Reserve grants too late": true} {
+	tests := map[string]func(*reserver){
+		"Reserve blocks": func(r *reserver) { r.block("w001", 2*time.Hour) },
+		"Reserve grants too late": func(r *reserver) {
+			afterWindow := time.Now().Add(61 * time.Minute)
+			r.respond = func(ctx context.Context, _ string) (string, error) {
+				return "", clock.Sleep(ctx, time.Until(afterWindow))
+			}
+		},
+	}
+	for name, delayTurn := range tests {
 		t.Run(name, func(t *testing.T) {
 			withReserver(t, func(t *testing.T, r *reserver) {
 				r.rollout.Policy.Windows = []rollout.Window{{Start: "00:00", End: "01:00"}}
 				began := time.Now()
-				r.block("w001", 2*time.Hour)
-				if isSlow {
-					r.respond = func(ctx context.Context, _ string) (string, error) {
-						return "", clock.Sleep(ctx, 61*time.Minute-time.Since(began))
-					}
-				}
+				delayTurn(r)
 
 				wait := r.start()
 
@@ -219,7 +224,7 @@ func TestErrorOfReserveRefusesTheHost(t *testing.T) {
 		withReserver(t, func(t *testing.T, r *reserver) {
 			r.respond = func(context.Context, string) (string, error) { return "", nil }
 			r.fail["w001"] = lifecycle.Denied
-			require.Error(t, r.start()())
+			require.ErrorIs(t, r.start()(), lifecycle.Denied)
 
 			clear(r.fail)
 			r.respond = refuse

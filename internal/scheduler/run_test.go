@@ -128,14 +128,14 @@ func TestRolloutCountsDisruptions(t *testing.T) {
 		policy := rollout.Policy{MaxConcurrent: 2, MaxUnavailable: rollout.IntOrPercent{Count: 3}}
 		r := fleet.newRollout(policy, hostNames(10))
 		wait := fleet.startRollout(t, r, engine.WithJournal(journal.NewMemory()))
-		time.Sleep(10 * time.Minute)
+		time.Sleep(10 * time.Minute) // the first two hosts are running
 		require.Equal(t, 2, fleet.countStartedHosts())
 
 		fleet.markUnavailable("ops", "cordoned", hostNames(10)[:7]...) // two of which run
 		time.Sleep(20*time.Minute + 10*time.Second)                    // until both have ended
 		synctest.Wait()
 		fleet.requireEvent(t, "7 unavailable, and the limit is 3: w001 (cordoned by ops), w002 (cordoned by ops)")
-		time.Sleep(5 * time.Hour)
+		time.Sleep(5 * time.Hour) // long enough for the whole rollout
 		require.Equal(t, 2, fleet.countStartedHosts(), "started meanwhile")
 
 		fleet.markUnavailable("ops", "cordoned") // no host
@@ -196,7 +196,7 @@ func TestRolloutPauseHoldSkip(t *testing.T) {
 		require.ErrorIs(t, control.Pause(ctx, "x"), lifecycle.NotFound)
 		wait := fleet.startRollout(t, fleet.newRollout(rollout.Policy{MaxConcurrent: 2}, hostNames(8)),
 			engine.WithJournal(j.Process("owner")))
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute) // the first two hosts are running
 
 		require.ErrorIs(t, control.Pause(ctx, ""), lifecycle.Invalid, "no reason")
 		require.ErrorIs(t, control.Hold(ctx, "w099", "x"), lifecycle.NotFound)
@@ -204,7 +204,7 @@ func TestRolloutPauseHoldSkip(t *testing.T) {
 		require.ErrorIs(t, control.Skip(ctx, "w001", "x"), lifecycle.Precondition, "it has begun")
 
 		require.NoError(t, control.Pause(ctx, "a storm"))
-		time.Sleep(5 * time.Hour)
+		time.Sleep(5 * time.Hour) // long enough for the whole rollout
 		require.Equal(t, 2, fleet.countStartedHosts())
 		require.Empty(t, fleet.runningHosts(), "running hosts finish")
 		fleet.requireEvent(t, "not starting more nodes: paused by ops: a storm")
@@ -216,7 +216,7 @@ func TestRolloutPauseHoldSkip(t *testing.T) {
 		synctest.Wait()
 		require.Equal(t, []string{"w005", "w006"}, fleet.runningHosts())
 
-		time.Sleep(5 * time.Hour)
+		time.Sleep(5 * time.Hour) // all hosts finish, except the held and the skipped one
 		require.Equal(t, 6, fleet.countStartedHosts())
 		fleet.requireEvent(t, "w003 is paused (by ops: its DIMM is replaced)")
 		loaded, err := scheduler.Load(ctx, j, "r1")
@@ -372,7 +372,7 @@ func TestRolloutWavesAndHealth(t *testing.T) {
 
 		began := time.Now()
 		wait := fleet.startRollout(t, r, engine.WithJournal(journal.NewMemory()))
-		time.Sleep(90 * time.Minute)
+		time.Sleep(90 * time.Minute) // the first wave has ended
 		require.Equal(t, 1, fleet.countStartedHosts())
 		fleet.requireEvent(t,
 			"not starting more nodes: the health gate before wave 2 of 4 has not passed: 2 pods are pending")
@@ -418,7 +418,7 @@ func TestRolloutGroups(t *testing.T) {
 			began := time.Now()
 
 			wait := fleet.startRollout(t, r)
-			time.Sleep(time.Minute)
+			time.Sleep(time.Minute) // the first hosts are running
 
 			require.Equal(t, []string{"w001", "w002"}, fleet.runningHosts())
 			fleet.requireEvent(t, "not starting more nodes: the group's limit of 1 is reached: w003, w004")
@@ -470,24 +470,22 @@ func TestRolloutWindow(t *testing.T) {
 }
 
 func TestRolloutStops(t *testing.T) {
-	for _, how := range []string{"stop", "interrupt"} {
-		t.Run(how, func(t *testing.T) {
+	const early, never = 15 * time.Minute, 1000 * time.Hour
+	tests := map[string]struct{ stopAfter, cancelAfter time.Duration }{
+		"stop":      {stopAfter: early, cancelAfter: never},
+		"interrupt": {stopAfter: never, cancelAfter: early},
+	}
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				fleet := newTestFleet()
 				j := journal.NewMemory()
 				ctx, cancel := context.WithCancel(t.Context())
 				defer cancel()
-				stop := make(chan struct{})
-				time.AfterFunc(15*time.Minute, func() {
-					if how == "stop" {
-						close(stop)
-					} else {
-						cancel()
-					}
-				})
+				time.AfterFunc(tt.cancelAfter, cancel)
 				r := fleet.newRollout(rollout.Policy{MaxConcurrent: 2}, hostNames(5))
 
-				err := r.Run(ctx, engine.WithJournal(j), lifecycle.WithStop(stop))
+				err := r.Run(ctx, engine.WithJournal(j), stopAfter(tt.stopAfter))
 
 				require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err))
 				require.ErrorIs(t, err, lifecycle.Canceled)
@@ -515,7 +513,7 @@ func TestRolloutHasOneOwner(t *testing.T) {
 		j := journal.NewMemory()
 		wait := fleet.startRollout(t, fleet.newRollout(rollout.Policy{MaxConcurrent: 2}, hostNames(3)),
 			engine.WithJournal(j.Process("first")))
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute) // the first process has the lease
 
 		second := fleet.newRollout(rollout.Policy{}, hostNames(3))
 		err := second.Run(t.Context(), engine.WithJournal(j.Process("second")))
@@ -536,7 +534,7 @@ func TestRolloutIsTakenOver(t *testing.T) {
 		first := j.Process("first")
 		wait := fleet.startRollout(t, fleet.newRollout(rollout.Policy{MaxConcurrent: 2}, hostNames(4)),
 			engine.WithJournal(first))
-		time.Sleep(5 * time.Minute)
+		time.Sleep(5 * time.Minute) // the first two hosts are running
 
 		first.ExpireLeases()
 		second := fleet.newRollout(rollout.Policy{}, nil)
@@ -679,11 +677,11 @@ func TestRolloutKillsAndRequests(t *testing.T) {
 		go func() {
 			wait <- fleet.newRollout(rollout.Policy{MaxConcurrent: 2}, hostNames(6)).Run(ctx, engine.WithJournal(first))
 		}()
-		time.Sleep(5 * time.Minute)
+		time.Sleep(5 * time.Minute) // the first two hosts are running
 		control := scheduler.Control{Rollout: "r1", Journal: j, Actor: "ops"}
 		require.NoError(t, control.Hold(t.Context(), "w003", "not now"))
 		require.NoError(t, control.Skip(t.Context(), "w004", "gone"))
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute) // the first process sees both requests
 
 		first.Kill()
 		die()
@@ -693,12 +691,12 @@ func TestRolloutKillsAndRequests(t *testing.T) {
 		require.NoError(t, control.Pause(t.Context(), "a storm"))
 
 		second := fleet.startRollout(t, fleet.newRollout(rollout.Policy{}, nil), engine.WithJournal(j))
-		time.Sleep(5 * time.Hour)
+		time.Sleep(5 * time.Hour) // long enough for the whole rollout
 		require.Equal(t, 2, fleet.countStartedHosts(), "running hosts finish, and no others start")
 		fleet.assertEachHostRanOnce(t, hostNames(2))
 
 		require.NoError(t, control.Resume(t.Context(), "over"))
-		time.Sleep(5 * time.Hour)
+		time.Sleep(5 * time.Hour) // until only the held host is left
 		require.NoError(t, control.Cancel(t.Context(), "enough"))
 		require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(second()))
 		require.Equal(t, []string{"w001", "w002", "w006"}, slices.Sorted(maps.Keys(fleet.wiped)))
@@ -745,7 +743,7 @@ func TestRolloutWithoutPlanner(t *testing.T) {
 		fleet := newTestFleet()
 		j := journal.NewMemory()
 		r := fleet.newRollout(rollout.Policy{}, hostNames(2))
-		require.Error(t, r.Run(t.Context(), engine.WithJournal(j), stopAfter(5*time.Minute)))
+		require.ErrorIs(t, r.Run(t.Context(), engine.WithJournal(j), stopAfter(5*time.Minute)), lifecycle.Canceled)
 
 		r.Planner = nil
 		err := r.Run(t.Context(), engine.WithJournal(j))
@@ -771,7 +769,8 @@ func TestRolloutWaitsForHeldHost(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				j := journal.NewMemory()
 				r := newTestFleet().newRollout(rollout.Policy{}, hostNames(2))
-				require.Error(t, r.Run(t.Context(), engine.WithJournal(j), stopAfter(5*time.Minute)))
+				stopErr := r.Run(t.Context(), engine.WithJournal(j), stopAfter(5*time.Minute))
+				require.ErrorIs(t, stopErr, lifecycle.Canceled)
 				free := time.Now().Add(tt.held)
 				withHeldHost := &faultyJournal{Memory: j, acquire: func(target string) error {
 					if target != "w001" || !time.Now().Before(free) {
