@@ -61,7 +61,7 @@ func TestUnreadableFileIsNeverOverwritten(t *testing.T) {
 
 			require.ErrorIs(t, err, lifecycle.Precondition)
 			require.NotContains(t, err.Error(), "kubectl")
-			require.Error(t, disruption.File(path).CheckPermissions())
+			require.ErrorIs(t, disruption.File(path).CheckPermissions(), lifecycle.Precondition)
 			kept, _ := os.ReadFile(path)
 			require.Equal(t, text, string(kept))
 		})

@@ -145,7 +145,7 @@ func TestLiveOwnerKeepsItsNodeUntilItLeaves(t *testing.T) {
 		require.Equal(t, "granted", second.try())
 
 		second.Leave(ended, keepLock)
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour) // long enough for a stray heartbeat to write again
 		require.Empty(t, cluster.readTable().Reservations)
 		require.Empty(t, cluster.readTable().Locks)
 	})
@@ -154,7 +154,7 @@ func TestLiveOwnerKeepsItsNodeUntilItLeaves(t *testing.T) {
 func TestReservationLapsesAndLockStays(t *testing.T) {
 	withCluster(t, func(t *testing.T, cluster testCluster) {
 		cluster.newOwner("1", "wa1").takeOut().disconnect()
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour) // does not count: only a waiter's polls measure the lapse
 		next := cluster.newOwner("2", "wa2")
 
 		next.wait(disruption.LapseAfter - poll)
@@ -187,7 +187,7 @@ func TestTimeWithoutPollingDoesNotCount(t *testing.T) {
 		successor.wait(poll)
 
 		successor.Leave(t.Context(), keepLock) // stops its heartbeats, which also read the lock table
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour)                  // far longer than LapseAfter
 
 		require.Equal(t, disruption.LapseAfter, successor.wait(time.Hour))
 	})
@@ -195,14 +195,29 @@ func TestTimeWithoutPollingDoesNotCount(t *testing.T) {
 
 func TestOwnerLearnsThatItHasLostItsNode(t *testing.T) {
 	tests := map[string]struct {
-		writes, ends, leaves, undoes bool
-		want                         error
+		successor func(*testing.T, *owner)
+		want      error
+		oldUndoes bool // the old owner then tries to undo the successor's lock
 	}{
-		"the successor plans":              {want: disruption.ErrBusy},
-		"the successor works":              {writes: true, want: disruption.ErrDisplaced},
-		"the successor has failed":         {writes: true, leaves: true, want: disruption.ErrDisplaced},
-		"the successor has succeeded":      {writes: true, ends: true, leaves: true, want: disruption.ErrEnded},
-		"the successor has made no change": {writes: true, leaves: true, undoes: true},
+		"the successor plans": {successor: func(*testing.T, *owner) {}, want: disruption.ErrBusy},
+		"the successor works": {
+			successor: func(_ *testing.T, o *owner) { o.takeOut() },
+			want:      disruption.ErrDisplaced, oldUndoes: true,
+		},
+		"the successor has failed": {
+			successor: func(t *testing.T, o *owner) { o.takeOut().Leave(t.Context(), keepLock) },
+			want:      disruption.ErrDisplaced, oldUndoes: true,
+		},
+		"the successor has succeeded": {
+			successor: func(t *testing.T, o *owner) {
+				require.NoError(t, o.takeOut().End(t.Context()))
+				o.Leave(t.Context(), keepLock)
+			},
+			want: disruption.ErrEnded, oldUndoes: true,
+		},
+		"the successor has made no change": {
+			successor: func(t *testing.T, o *owner) { o.takeOut().Leave(t.Context(), undoLock) },
+		},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
@@ -215,15 +230,7 @@ func TestOwnerLearnsThatItHasLostItsNode(t *testing.T) {
 				require.False(t, old.IsFresh())
 				require.NoError(t, old.Check(ctx), "the API may need the node")
 
-				if tt.writes {
-					successor.takeOut()
-				}
-				if tt.ends {
-					require.NoError(t, successor.End(ctx))
-				}
-				if tt.leaves {
-					successor.Leave(ctx, tt.undoes)
-				}
+				tt.successor(t, successor)
 				left := cluster.readTable().Locks
 
 				old.reconnect()
@@ -234,7 +241,7 @@ func TestOwnerLearnsThatItHasLostItsNode(t *testing.T) {
 
 				if tt.want != nil {
 					_ = old.End(ctx)
-					old.Leave(ctx, tt.writes)
+					old.Leave(ctx, tt.oldUndoes)
 				}
 				require.Equal(t, left, cluster.readTable().Locks)
 			})
@@ -412,26 +419,38 @@ func TestIsRecordedOnlyWhileTheOwnerOwnsTheNode(t *testing.T) {
 
 func TestResumedRunRestoresItsLockOnlyIfTheLockTableWasDeleted(t *testing.T) {
 	tests := map[string]struct {
-		run  disruption.Run
-		want error
+		run        disruption.Run
+		wantErr    error
+		wantLocked []string
 	}{
-		"the lock table was recreated": {disruption.Run{LockTableUID: "deleted"}, nil},
-		"the disruption is known to be over": {
-			disruption.Run{LockTableUID: "deleted", IsOver: true},
-			disruption.ErrEnded,
+		"the lock table was recreated": {
+			run:        disruption.Run{LockTableUID: "deleted"},
+			wantLocked: []string{"wa1", "wa2"},
 		},
-		"there was no table at planning": {disruption.Run{}, disruption.ErrEnded},
+		"the disruption is known to be over": {
+			run:        disruption.Run{LockTableUID: "deleted", IsOver: true},
+			wantErr:    disruption.ErrEnded,
+			wantLocked: []string{"wa2"},
+		},
+		"there was no table at planning": {wantErr: disruption.ErrEnded, wantLocked: []string{"wa2"}},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			withCluster(t, func(t *testing.T, cluster testCluster) {
 				cluster.newOwner("2", "wa2").takeOut()
 				run := cluster.newOwner("1", "wa1")
-				tt.run.Stamp, tt.run.Need = run.lock.Stamp, disruption.Capacity
+				tt.run.Stamp = run.lock.Stamp
+				tt.run.Need = disruption.Capacity
 				run.Bind(run.request.Subject, tt.run, run.lock)
 
-				require.ErrorIs(t, run.Keep(t.Context(), nil), tt.want)
-				require.Equal(t, tt.want == nil, cluster.readTable().Lock("wa1") != nil)
+				err := run.Keep(t.Context(), nil)
+
+				require.ErrorIs(t, err, tt.wantErr)
+				var locked []string
+				for _, lock := range cluster.readTable().Locks {
+					locked = append(locked, lock.Node)
+				}
+				require.ElementsMatch(t, tt.wantLocked, locked)
 			})
 		})
 	}
