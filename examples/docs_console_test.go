@@ -44,7 +44,11 @@ func (s *shell) replay(e exchange) {
 	screen, err := s.runOnTerminal(s.substitute(e.command), answer)
 
 	showsFailure := regexp.MustCompile(`(?m)^(Error:|Job .* deferred)`).MatchString(e.output)
-	require.Equal(s.t, showsFailure, err != nil, "$ %s\n%s\nended with: %v", e.command, screen, err)
+	if showsFailure {
+		require.Error(s.t, err, "$ %s\n%s", e.command, screen)
+	} else {
+		require.NoError(s.t, err, "$ %s\n%s", e.command, screen)
+	}
 	require.True(s.t, matchesOutput(s.substitute(e.output), screen),
 		"$ %s\nThe page shows:\n%s\n\nThe command printed:\n%s", e.command, e.output, screen)
 }

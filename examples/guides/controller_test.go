@@ -105,7 +105,7 @@ func TestControllerWaitsWhileAnotherNodeIsOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := newKubeadmCluster(t)
 		cluster.Kubernetes().StopKubelet("worker2")
-		time.Sleep(10 * time.Minute)
+		time.Sleep(10 * time.Minute) // until worker2 is NotReady
 		r := newRebooter(cluster.Site(), "")
 
 		runReplica(t, r, 5*time.Minute, []string{"worker1"}, nil)

@@ -309,29 +309,37 @@ func TestFailedBackupErasesNothing(t *testing.T) {
 }
 
 func TestCanceledRequestLeavesNothingArmed(t *testing.T) {
-	for name, canDisarm := range map[string]bool{"disarming succeeds": true, "disarming fails": false} {
+	tests := map[string]struct {
+		bssErr, wantErr error
+		wantArmed       bool
+	}{
+		"disarming succeeds": {},
+		// The error is that of the canceled job, which now needs manual intervention.
+		"disarming fails": {bssErr: lifecycle.Denied, wantErr: lifecycle.Canceled, wantArmed: true},
+	}
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				cluster := fakes.NewCluster(t, fakes.Layout{Workers: 3})
 				site := cluster.Site()
-				attempt, detach := context.WithTimeout(t.Context(), 3*time.Minute)
+				attempt, detach := context.WithTimeout(t.Context(), 3*time.Minute) // ends while the node is armed
 				defer detach()
 				require.Error(t, rebuildOnce(attempt, site, "ncn-w001", "t1"))
 				cluster.OnCall(func(c fakes.Call) error {
-					if !canDisarm && c.Op == fakes.BSSGet {
-						return lifecycle.Denied
+					if c.Op == fakes.BSSGet {
+						return tt.bssErr
 					}
 					return nil
 				}, nil)
 
 				err := cancelRequest(t.Context(), site, "t1")
 
-				require.Equal(t, canDisarm, err == nil, err)
+				require.ErrorIs(t, err, tt.wantErr)
 				cluster.OnCall(nil, nil)
 				require.ErrorIs(t, rebuildOnce(t.Context(), site, "ncn-w001", "t1"), lifecycle.Canceled)
 				states, err := site.NodeStates(t.Context(), "ncn-w001")
 				require.NoError(t, err)
-				require.Equal(t, !canDisarm, states[0].Armed)
+				require.Equal(t, tt.wantArmed, states[0].Armed)
 			})
 		})
 	}

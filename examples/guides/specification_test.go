@@ -137,8 +137,13 @@ func (l sampleLab) testFlow(t *testing.T) {
 	}
 
 	for _, n := range l.Nodes() {
-		require.Equal(t, n.Name == "ncn-w001", n.Generation == 2, n.Name)
-		require.Equal(t, n.Name == "ncn-w001", strings.Contains(n.Image, image.Version), n.Name)
+		if n.Name == "ncn-w001" {
+			require.Equal(t, 2, n.Generation)
+			require.Contains(t, n.Image, image.Version)
+		} else {
+			require.Equal(t, 1, n.Generation, n.Name)
+			require.NotContains(t, n.Image, image.Version, n.Name)
+		}
 	}
 	node, _ := l.Cluster().Kubernetes().Node("ncn-w001")
 	require.False(t, node.Unschedulable)

@@ -44,7 +44,7 @@ func (sim *simulation) followAdvice() {
 		for _, n := range states {
 			o.repair(n.Node)
 		}
-		time.Sleep(5 * time.Minute)
+		time.Sleep(5 * time.Minute) // let the repaired nodes boot
 	}
 	sim.t.Error("the advice has no end")
 }

@@ -46,7 +46,7 @@ func (p *process) runAndKillAt(step string, op ncn.Op, node string, opts ...ncn.
 
 	require.Error(p.sim.t, operations[op](p.ctx, p.site.Host(node), opts...))
 	require.True(p.sim.t, p.isDead.Load())
-	time.Sleep(5 * time.Minute)
+	time.Sleep(5 * time.Minute) // let a boot that has begun finish
 }
 
 // repairAsAdvised requires the first problem of a node to name an operation, and runs it.
@@ -63,7 +63,7 @@ func (p *process) repairAsAdvised(node string, want ncn.Op) {
 		spec = withPendingActions(spec, state.Lock.Actions)
 	}
 	require.NoError(t, p.runJob(spec))
-	time.Sleep(5 * time.Minute)
+	time.Sleep(5 * time.Minute) // let the node boot
 }
 
 func TestNodeThatADeadOwnerLeftOffHasRepairs(t *testing.T) {
@@ -81,7 +81,7 @@ func TestReleaseRemovesDeadWaiter(t *testing.T) {
 		time.AfterFunc(time.Second, func() { _ = ncn.Reboot(first.ctx, first.site.Host("ncn-w002")) })
 		time.AfterFunc(time.Minute, first.kill)
 		require.NoError(t, ncn.Reboot(second.ctx, second.site.Host("ncn-w001")))
-		time.Sleep(5 * time.Minute)
+		time.Sleep(5 * time.Minute) // the operator notices the dead waiter later
 
 		second.repairAsAdvised("ncn-w002", ncn.OpUnlock)
 	})
@@ -99,7 +99,7 @@ func TestActionOfAnEarlierBootIsShownAsPending(t *testing.T) {
 	withTwoProcesses(t, func(t *testing.T, first, second *process) {
 		first.runAndKillAt(stepid.WaitHealthy, ncn.OpReboot, "ncn-w001", ncn.WithAction("tune", nil))
 		first.sim.cluster.Machine("ncn-w001").Reboot()
-		time.Sleep(5 * time.Minute)
+		time.Sleep(5 * time.Minute) // let the node boot
 
 		second.repairAsAdvised("ncn-w001", ncn.OpUnlock)
 	})
@@ -172,7 +172,7 @@ func TestDisplacedOwnerDoesNotCordonAReturnedNode(t *testing.T) {
 
 		ended := make(chan error, 1)
 		go func() { ended <- ncn.Reboot(first.ctx, first.site.Host("ncn-w001")) }()
-		time.Sleep(10 * time.Minute)
+		time.Sleep(10 * time.Minute) // until the first process has lost the API
 
 		require.NoError(t, ncn.Unlock(second.ctx, second.site.Host("ncn-w001")))
 		isReturned.Store(true)

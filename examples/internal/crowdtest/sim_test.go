@@ -174,7 +174,7 @@ func (sim *simulation) runCrowd() {
 	}
 
 	crowd.Wait()
-	time.Sleep(max(faultyTime-time.Since(sim.began), 0) + 10*time.Minute)
+	time.Sleep(max(faultyTime-time.Since(sim.began), 0) + 10*time.Minute) // until the faults are over
 }
 
 // uncordonAtRandom simulates an operator who uncordons nodes with kubectl.
