@@ -50,7 +50,7 @@ func TestTimeoutAroundATransfer(t *testing.T) {
 					end, _ := ctx.Deadline()
 					require.Equal(t, tt.callerLimit, end.Sub(began))
 					for range 3 {
-						time.Sleep(20 * time.Minute)
+						time.Sleep(20 * time.Minute) // each pause is within the limit, but their sum is not
 						deadline.ReportProgress(ctx)
 					}
 					return tt.end(ctx)

@@ -34,7 +34,7 @@ func TestHeartbeatFollowsTheKubelet(t *testing.T) {
 		const reinstalled = false
 		fakeaccess.MachineOf(cluster.Machine(node)).ReportUp("boot-2", "", reinstalled)
 		require.Equal(t, 35*time.Second, age(), "the kubelet starts some time after the boot")
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute) // let the kubelet start
 		require.Less(t, age(), 10*time.Second)
 
 		cluster.Kubernetes().RemoveNode(node)

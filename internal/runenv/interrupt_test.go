@@ -40,6 +40,6 @@ func TestSecondInterruptCancelsOnlyAfterASecond(t *testing.T) {
 		require.NoError(t, ctx.Err(), "a closed terminal never cancels")
 
 		sendAfter(0, syscall.SIGINT)
-		require.Error(t, ctx.Err())
+		require.ErrorIs(t, ctx.Err(), context.Canceled)
 	})
 }

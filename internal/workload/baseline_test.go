@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/workload"
 	"github.com/ncnkit/lifecycle/kube"
 )
@@ -30,7 +31,8 @@ func TestResidentPodsThatCount(t *testing.T) {
 		return pods
 	}
 	worked := workload.Baseline{IsComplete: true, StaticPods: []string{"n/p"}}
-	wasBroken, unknown := workload.Baseline{IsComplete: true}, workload.Baseline{}
+	wasBroken := workload.Baseline{IsComplete: true}
+	unknown := workload.Baseline{}
 
 	tests := map[string]struct {
 		before workload.Baseline
@@ -56,7 +58,11 @@ func TestResidentPodsThatCount(t *testing.T) {
 				tt.before.CheckDaemonSets(t.Context(), api, "a", new(workload.Stability)),
 			)
 
-			require.Equal(t, tt.isBack, err == nil, "%v", err)
+			if tt.isBack {
+				require.NoError(t, err)
+			} else {
+				require.ErrorIs(t, err, lifecycle.Precondition)
+			}
 		})
 	}
 }

@@ -21,14 +21,14 @@ func TestPodThatWasUnreadyBetweenTwoPollsIsNotStable(t *testing.T) {
 		ctx := t.Context()
 		api := cluster.Kube()
 		admin := cluster.Kubernetes()
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour) // the cluster's own pods are stable
 		admin.AddWorkload(memkube.Workload{Kind: "DaemonSet", Namespace: "network", Name: "agent"})
 		baseline, err := workload.Read(ctx, api, "worker1", time.Minute)
 		require.NoError(t, err)
 		stability := &workload.Stability{MinReady: time.Minute}
 		require.NoError(t, stability.Observe(ctx, api, "worker1"))
 
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute) // MinReady has passed
 		for _, pod := range admin.Pods() {
 			if pod.Namespace == "network" {
 				admin.ChangePod(pod.Ref(), func(p *kube.Pod) { p.Conditions[0].Since = time.Now() })
@@ -36,7 +36,7 @@ func TestPodThatWasUnreadyBetweenTwoPollsIsNotStable(t *testing.T) {
 		}
 
 		require.ErrorIs(t, baseline.CheckDaemonSets(ctx, api, "worker1", stability), lifecycle.Precondition)
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute) // MinReady has passed again
 		require.NoError(t, baseline.CheckDaemonSets(ctx, api, "worker1", stability))
 	})
 }

@@ -248,10 +248,18 @@ func TestRedfishUsers(t *testing.T) {
 
 // Backend errors become HTTP statuses or a lost response.
 func TestRedfishErrors(t *testing.T) {
-	const noResponse = 0
-	tests := map[lifecycle.Kind]int{
-		lifecycle.Precondition: 409, lifecycle.Invalid: 400, lifecycle.Denied: 403, lifecycle.Conflict: 423,
-		lifecycle.NotFound: 404, lifecycle.Unavailable: 503, lifecycle.Internal: 500, lifecycle.Unknown: noResponse,
+	tests := map[lifecycle.Kind]struct {
+		status int
+		isLost bool
+	}{
+		lifecycle.Precondition: {status: 409},
+		lifecycle.Invalid:      {status: 400},
+		lifecycle.Denied:       {status: 403},
+		lifecycle.Conflict:     {status: 423},
+		lifecycle.NotFound:     {status: 404},
+		lifecycle.Unavailable:  {status: 503},
+		lifecycle.Internal:     {status: 500},
+		lifecycle.Unknown:      {isLost: true},
 	}
 	for kind, want := range tests {
 		t.Run(string(kind), func(t *testing.T) {
@@ -265,10 +273,10 @@ func TestRedfishErrors(t *testing.T) {
 
 			status, _ := f.sendRequest("POST /redfish/v1/Systems/1/Actions/ComputerSystem.Reset", `{"ResetType":"On"}`)
 
-			require.Equal(t, want, status)
+			require.Equal(t, want.status, status)
 			require.Len(t, m.RecordedActions(), 1)
 			require.Len(t, seen, 1)
-			require.Equal(t, want == noResponse, seen[0].Lost)
+			require.Equal(t, want.isLost, seen[0].Lost)
 		})
 	}
 }

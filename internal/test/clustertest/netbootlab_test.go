@@ -194,7 +194,9 @@ func (l *netbootLab) waitForConsole(t *testing.T, owner *process, text string) {
 	t.Helper()
 	l.waitFor(t, text, func() bool {
 		require.False(t, l.n1.machine.hasEnded(), "QEMU has ended")
-		require.False(t, owner != nil && owner.hasEnded(), "ncnctl has ended")
+		if owner != nil {
+			require.False(t, owner.hasEnded(), "ncnctl has ended")
+		}
 		return strings.Contains(readFile(t, l.n1.machine.log), text)
 	})
 }

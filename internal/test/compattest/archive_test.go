@@ -22,7 +22,9 @@ func packDir(t *testing.T, dir string) (archive []byte) {
 
 		data, err := os.ReadFile(filepath.Join(dir, name))
 		require.NoError(t, err)
-		require.True(t, len(data) == 0 || data[len(data)-1] == '\n', "%s is missing a final newline", name)
+		if len(data) > 0 {
+			require.Equal(t, byte('\n'), data[len(data)-1], "%s is missing a final newline", name)
+		}
 		archive = fmt.Appendf(archive, "-- %s --\n%s", name, data)
 		return nil
 	}))

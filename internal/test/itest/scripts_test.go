@@ -313,8 +313,10 @@ func requireSums(t *testing.T, r *sshrun.Runner, s *sshd, m backup.Manifest, dif
 		switch target, _ := os.Readlink("/" + path); {
 		case target != "":
 			require.Equal(t, fmt.Sprintf("%x", sha256.Sum256([]byte(target))), sum, path)
+		case e.Type == backup.File && differ[path]:
+			require.NotEqual(t, e.SHA256, sum, path)
 		case e.Type == backup.File:
-			require.Equal(t, differ[path], sum != e.SHA256, path)
+			require.Equal(t, e.SHA256, sum, path)
 		}
 	}
 }

@@ -114,7 +114,9 @@ func TestUpgradeUnderSlurm(t *testing.T) {
 	require.Contains(t, compute.GroupMembers("failed"), broken)
 	require.Len(t, compute.GroupMembers("failed"), len(failure.Failed))
 	for _, h := range failure.Failed {
-		require.True(t, h.Name == broken || strings.Contains(h.Message, slurmsOwnReason), "%s: %s", h.Name, h.Message)
+		if h.Name != broken {
+			require.Contains(t, h.Message, slurmsOwnReason, h.Name)
+		}
 	}
 
 	require.Empty(t, compute.GroupMembers("upgrading"))

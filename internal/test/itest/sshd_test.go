@@ -286,7 +286,11 @@ echo "$me"`}
 				return nil
 			}))
 
-			require.Equal(t, sessions == 4, s.countLogins(t) == 1)
+			if sessions == 4 {
+				require.Equal(t, 1, s.countLogins(t), "one connection has enough sessions")
+			} else {
+				require.Greater(t, s.countLogins(t), 1)
+			}
 			require.Equal(t, 8+8*8, s.countCommands(t))
 		})
 	}

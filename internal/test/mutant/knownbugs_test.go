@@ -225,7 +225,7 @@ var knownBugs = []knownBug{
 				return nil
 			})
 			_ = newJobs(cluster.Site(), cluster.Journal()).Run(t.Context(), rebuildSpec(), job.WithID(jobID))
-			time.Sleep(time.Hour)
+			time.Sleep(time.Hour) // let a wipe that has begun finish
 		},
 	},
 	{
@@ -274,7 +274,7 @@ var knownBugs = []knownBug{
 		scenario: func(t *testing.T, cluster *fakes.Cluster) {
 			addSingleReplicaPod(cluster)
 			cluster.Kubernetes().StopKubelet(node)
-			time.Sleep(time.Minute)
+			time.Sleep(time.Minute) // until the node is NotReady
 			_ = ncn.Drain(t.Context(), cluster.Site().Host(node))
 		},
 	},
@@ -290,7 +290,7 @@ var knownBugs = []knownBug{
 					moved = true
 					// Another client deletes the pod first, and it is recreated on another node.
 					cluster.Kubernetes().RemovePod(db.Ref())
-					time.Sleep(time.Minute)
+					time.Sleep(time.Minute) // let the replacement start
 				}
 				return nil
 			}, nil)

@@ -253,7 +253,7 @@ func TestTurnAfterAWaitCountsNewCordons(t *testing.T) {
 			others.Go(func() { assert.NoError(t, counted.jobs.Run(t.Context(), counted.newSpec([]string{host}))) })
 		}
 		time.AfterFunc(3*time.Minute, func() { counted.cluster.Kubernetes().Cordon(counted.workers[5], "ops") })
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute) // let the other jobs take their turns first
 
 		counted.execute(t, counted.newSpec(counted.workers[2:4]))
 

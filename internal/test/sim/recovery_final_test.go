@@ -14,7 +14,7 @@ import (
 // recoverNodes rebuilds the sequence's node, and its peer if that is not in service. The node that
 // is out of service goes first.
 func (m *recoveryModel) recoverNodes(r request) {
-	time.Sleep(time.Hour)
+	time.Sleep(time.Hour) // let a boot that has begun finish
 	m.logf("-- the last rebuild --")
 	m.otherStore = nil
 

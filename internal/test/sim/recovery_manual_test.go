@@ -31,7 +31,7 @@ func (m *nodeModel) actManually(what string, effect diskEffect, do func()) {
 	m.logf("%s: %s", m.node, what)
 	wasUp := m.machine.IsUp()
 	do()
-	time.Sleep(time.Minute)
+	time.Sleep(time.Minute) // let the action take effect
 	m.cluster.RunDueTimers()
 
 	if !wasUp && m.isInCluster() {
@@ -110,7 +110,7 @@ func (m *nodeModel) bmc() power.BMC { return power.BMC{Name: m.node, Host: m.mac
 func (m *nodeModel) pressPower(actions ...power.Action) {
 	for _, a := range actions {
 		require.NoError(m.t, m.cluster.Power().Do(fakes.AllowUnsafe(m.ctx), m.bmc(), a))
-		time.Sleep(10 * time.Minute)
+		time.Sleep(10 * time.Minute) // let the machine stop or boot
 		m.cluster.RunDueTimers()
 	}
 }

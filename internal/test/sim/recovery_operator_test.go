@@ -361,7 +361,7 @@ func (m *nodeModel) continueLast() {
 		return
 	}
 
-	time.Sleep(2 * time.Hour)
+	time.Sleep(2 * time.Hour) // the operator returns hours later
 	r := m.recallRequest(id)
 	wasOpen := m.readJob(id).State == lifecycle.StateOpen
 	if wasOpen && m.losesLockTable {

@@ -259,7 +259,7 @@ func (m *recoveryModel) runOperatorCommand(what string, r request, do func(*oper
 	m.checkClusterInvariants("I21")
 	m.checkNodes(p, r, was, before)
 
-	time.Sleep(time.Minute)
+	time.Sleep(time.Minute) // so that the next command is newer
 	return err
 }
 

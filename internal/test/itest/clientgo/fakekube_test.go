@@ -567,7 +567,6 @@ func TestFaults(t *testing.T) {
 
 	cluster.LoseReply(fakes.KubePatchNode.On("ncn-w001"))
 	err := cordon()
-	require.Error(t, err)
 	require.ErrorIs(t, err, io.EOF, "the connection ends without a response")
 	kept, _ = cluster.Kubernetes().Node("ncn-w001")
 	require.True(t, kept.Unschedulable, "the patch was applied anyway")
