@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"runtime"
+	"runtime/debug"
 	"runtime/metrics"
 	"slices"
 	"sync"
@@ -45,6 +46,7 @@ func TestCostOfDrainingAllNodes(t *testing.T) {
 
 // upgradeTenThousandNodes returns the most memory that was in use, in MiB.
 func upgradeTenThousandNodes(t *testing.T, order crus.Order, jobs time.Duration) uint64 {
+	defer debug.SetGCPercent(debug.SetGCPercent(100)) // the bound on memory is for the default
 	runtime.GC()
 	start := time.Now()
 	var most uint64
