@@ -35,7 +35,7 @@ func (echoDirector) Identify(_ context.Context, from netip.Addr) (*bootsrv.Node,
 	return &bootsrv.Node{Name: "n1", Attributes: attributes}, nil
 }
 
-func TestDirectorAnswersBehindProxiesAndAllow(t *testing.T) {
+func TestDirectorHonorsProxiesAndAllowList(t *testing.T) {
 	s := newCoreServer(t, func(c *bootsrv.Config) {
 		c.Director = echoDirector{}
 		c.Proxies = []netip.Prefix{netip.MustParsePrefix("10.9.0.1/32")}

@@ -158,7 +158,7 @@ func TestOverload(t *testing.T) {
 
 // A text that is too large for the cache takes a transfer slot, and frees its slot for small
 // bodies.
-func TestLargeTextsAreTransfers(t *testing.T) {
+func TestLargeTextsCountTowardTheTransferLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		srv := newCoreServer(t, func(cfg *bootsrv.Config) { cfg.Limits = bootsrv.Limits{Concurrent: 1, Transfers: 1} })
 		hold := make(chan struct{})

@@ -13,7 +13,7 @@ import (
 )
 
 // I7: a node counts as disarmed only if metal.no-wipe is present, and always 1.
-func TestI7Armed(t *testing.T) {
+func TestIsDiskWipeArmed(t *testing.T) {
 	isArmedByLine := map[string]bool{
 		"":                                  true, // absent means wipe
 		"quiet":                             true,
@@ -38,7 +38,7 @@ func TestI7Armed(t *testing.T) {
 	}
 }
 
-func TestI7ArmAndDisarmWriteOnce(t *testing.T) {
+func TestArmAndDisarmWriteOnce(t *testing.T) {
 	tests := []struct{ name, before, armed, disarmed string }{
 		{"set", "a metal.no-wipe=1 b", "a metal.no-wipe=0 b", "a metal.no-wipe=1 b"},
 		{"absent", "a b", "a b metal.no-wipe=0", "a b metal.no-wipe=1"},

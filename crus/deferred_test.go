@@ -12,7 +12,7 @@ import (
 	"github.com/ncnkit/lifecycle/job"
 )
 
-func TestOneUpgradedBeside99DeadIsNoSuccess(t *testing.T) {
+func TestSessionWithOneUpgradedAnd99DeadNodesIsDeferred(t *testing.T) {
 	runWithBMCs(t, size{nodes: 100, step: 1}, func(t *testing.T, sc *scenario) {
 		sc.killNodes(sc.nodes[:99]...)
 		time.Sleep(time.Hour) // until Slurm has noticed
@@ -94,7 +94,7 @@ func TestContinueUpgradesANodeThatWasWoken(t *testing.T) {
 	})
 }
 
-func TestFailureBesideDeferredNodesKeepsItsKindAndBudget(t *testing.T) {
+func TestFailureAmongDeferredNodesKeepsItsKindAndBudget(t *testing.T) {
 	runScenario(t, size{nodes: 9, step: 2}, func(t *testing.T, sc *scenario) {
 		sc.killNodes(sc.nodes[:3]...)
 		sc.SetBootFault(sc.nodes[4], memcompute.NeverBoots)

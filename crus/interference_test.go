@@ -121,7 +121,7 @@ func TestThirdAttemptResumesTheNode(t *testing.T) {
 
 // The first request fails, and meanwhile someone reboots the node. Like a site's script, the boot
 // service is done before the node goes down.
-func TestEarlierBootIsNoProof(t *testing.T) {
+func TestEarlierBootDoesNotCountAsTheUpgrade(t *testing.T) {
 	runScenario(t, size{nodes: 1, step: 1}, func(t *testing.T, sc *scenario) {
 		sc.KeepAllNodesBusy(time.Hour)
 		var calls atomic.Int32

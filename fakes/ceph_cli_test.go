@@ -19,7 +19,7 @@ import (
 
 // The fake ceph command responds as Ceph 16.2.15 did. TestRecordCeph in internal/test/itest has
 // recorded testdata/ceph*.txt.
-func TestCephAnswersAsRecorded(t *testing.T) {
+func TestCephRespondsAsRecorded(t *testing.T) {
 	layouts := map[string]fakes.Layout{
 		"ceph.txt":           {Storage: 4},
 		"ceph-dead-host.txt": {Storage: 3},

@@ -98,7 +98,7 @@ func TestCheckInAVerificationMustNotPatchItsNode(t *testing.T) {
 }
 
 // Injected faults apply to the lock table, although its updates are not recorded as writes.
-func TestFaultsReachWritesOfTheRecord(t *testing.T) {
+func TestFaultsReachWritesOfTheLockTable(t *testing.T) {
 	runInBubble(t, fakes.Layout{Workers: 1}, func(t *testing.T, cluster *fakes.Cluster) {
 		addLock := func(node string) (attempts int) {
 			_, err := disruption.Update(t.Context(), cluster.Kube(), node, func(table *disruption.Table) error {

@@ -82,7 +82,7 @@ func TestProjectorsEnd(t *testing.T) {
 }
 
 // A test can set the state of projectors, inject faults, and remove the service.
-func TestProjectorDoors(t *testing.T) {
+func TestProjectorFaults(t *testing.T) {
 	cluster := fakes.NewCluster(t, fastLayout)
 	cluster.SetCPSPodState("ncn-w003", "terminated")
 	cluster.SetCPSPodState("ncn-w001", "")

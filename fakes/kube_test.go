@@ -126,7 +126,7 @@ func TestKubeNodes(t *testing.T) {
 }
 
 // A node whose machine goes down is NotReady after 40 s, and loses its pods after 5 more minutes.
-func TestKubeNodeWhoseMachineEnds(t *testing.T) {
+func TestKubeNodeWhoseMachineStops(t *testing.T) {
 	runInBubble(t, fakes.Layout{Workers: 2}, func(t *testing.T, cluster *fakes.Cluster) {
 		before := getNode(t, cluster, "ncn-w001")
 
@@ -510,7 +510,7 @@ func TestKubeEvictionIsNoted(t *testing.T) {
 }
 
 // The cluster's timers fire on time even if a watch is its only client.
-func TestKubeWatchWakesWithTheWorld(t *testing.T) {
+func TestKubeWatchReportsSimulatedChanges(t *testing.T) {
 	runInBubble(t, fakes.Layout{Workers: 2}, func(t *testing.T, cluster *fakes.Cluster) {
 		list, err := cluster.Kube().Pods(t.Context(), kube.PodQuery{})
 		require.NoError(t, err)
@@ -533,7 +533,7 @@ func TestKubeWatchWakesWithTheWorld(t *testing.T) {
 }
 
 // Watches end and requests fail while the API server is down.
-func TestKubeAPIServerGoes(t *testing.T) {
+func TestKubeAPIServerOutage(t *testing.T) {
 	runInBubble(t, fakes.Layout{Masters: 1, Workers: 2}, func(t *testing.T, cluster *fakes.Cluster) {
 		admin := cluster.Kubernetes()
 		watch := func() chan error {
@@ -611,7 +611,7 @@ func TestKubeFaults(t *testing.T) {
 }
 
 // The checks report the Kubernetes calls with which a run for ncn-w001 violates an invariant.
-func TestKubeJudges(t *testing.T) {
+func TestKubeInvariants(t *testing.T) {
 	uncordon := func(ctx context.Context, t *testing.T, cluster *fakes.Cluster, node string) {
 		_, err := cluster.Kube().PatchNode(ctx, node, kube.NodePatch{Unschedulable: new(false)})
 		require.NoError(t, err)
@@ -747,7 +747,7 @@ func cordonAsRun(cluster *fakes.Cluster, node, run string) {
 }
 
 // UnavailableNodes lists the nodes that are out of service, except those that a run has cordoned.
-func TestKubeOut(t *testing.T) {
+func TestKubeUnavailableNodes(t *testing.T) {
 	runInBubble(t, fakes.Layout{Workers: 5}, func(t *testing.T, cluster *fakes.Cluster) {
 		admin := cluster.Kubernetes()
 		cluster.TakeOutOfService("ops", "a broken switch", "ncn-w001")

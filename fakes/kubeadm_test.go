@@ -52,7 +52,7 @@ func (i carelessInstaller) Arm(ctx context.Context, o ncn.InstallOrder) error {
 	return i.cluster.SetBuildFlag(ctx, o.Node.Name, ncn.ImageRef{})
 }
 
-func TestChecksOfAKubeadmSiteNoticeBreaches(t *testing.T) {
+func TestChecksOfAKubeadmSiteDetectViolations(t *testing.T) {
 	runOnKubeadmSite(t, "the data disk is erased", func(t *testing.T, cluster *fakes.Cluster) {
 		site := cluster.Site()
 		site.Installer = otherDisksInstaller{site.Installer}

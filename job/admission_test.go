@@ -158,7 +158,7 @@ func TestJobYieldsToARunThatBeginsDuringItsAdmission(t *testing.T) {
 }
 
 // Continuing, updating and unholding claim hosts again, so they are refused if another job has one.
-func TestControlsThatTakeHostsUpAreAdmitted(t *testing.T) {
+func TestControlsThatReclaimHostsConflictWithOtherJobs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		site := newTestSite("w1")
 		ctx := t.Context()

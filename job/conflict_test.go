@@ -350,7 +350,7 @@ func TestRequestWithAnIDJoinsNoOtherJob(t *testing.T) {
 	})
 }
 
-func TestUpdateOfABegunJobNeedsTheConsentOfItsKind(t *testing.T) {
+func TestStartedJobIsUpdatedOnlyIfItsKindAllowsIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()
 		site := newTestSite()

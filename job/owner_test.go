@@ -87,7 +87,7 @@ func (s *testSite) newServiceThatLacksAnAction() *job.Service {
 	return job.New(s.store.Process("lacking"), job.Define(d))
 }
 
-func TestOwnerThatLacksAPartOnlyCancels(t *testing.T) {
+func TestOwnerThatCannotExecuteAJobCanOnlyCancelIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()
 		site := newTestSite()

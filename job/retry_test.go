@@ -137,7 +137,7 @@ func (s *testSite) leaveFirstJob(t *testing.T, jobs *job.Service, spec flashSpec
 	}
 }
 
-func TestRetryIsRecognizedWithoutAskingTheCluster(t *testing.T) {
+func TestRetryIsRecognizedWithoutQueryingTheCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		site := newTestSite()
 		var refusal error
@@ -158,7 +158,7 @@ func TestRetryIsRecognizedWithoutAskingTheCluster(t *testing.T) {
 	})
 }
 
-func TestJobThatHasChangedAHostIsNoPrecondition(t *testing.T) {
+func TestFailureAfterAChangeIsNotAPreconditionError(t *testing.T) {
 	tests := map[string]struct {
 		failsAtOnce   bool // otherwise planning fails once the first host is done
 		want, wantNot lifecycle.Kind

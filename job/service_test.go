@@ -282,7 +282,7 @@ func TestRetryAfterHostWasRetriedAlone(t *testing.T) {
 
 // A failed host is not tried again only because its job was interrupted, even if the first attempt
 // could not be planned.
-func TestInterruptedRetryIsNoRetry(t *testing.T) {
+func TestInterruptionDoesNotRetryAFailedHost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()
 		site := newTestSite("w1")
@@ -433,7 +433,7 @@ func TestJobRetriedWhileItIsDeleted(t *testing.T) {
 	})
 }
 
-func TestDescribeAnswersWhileTheClusterIsSilent(t *testing.T) {
+func TestStatusIsAvailableWhileTheClusterIsUnreachable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		site := newTestSite()
 		site.unavailable = func(ctx context.Context) ([]lifecycle.Disruption, error) { <-ctx.Done(); return nil, ctx.Err() }

@@ -46,7 +46,7 @@ func newVersion(j journal.Journal, steps string, do func(id string)) *job.Servic
 }
 
 // A program with the steps "a b undo" crashes after "a", and a version with other steps takes over.
-func TestOwnKindGoesOnWithOtherSteps(t *testing.T) {
+func TestCustomKindResumesWithChangedSteps(t *testing.T) {
 	tests := []struct {
 		steps, ran string
 		state      job.HostState

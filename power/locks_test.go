@@ -360,7 +360,7 @@ func TestGuardHangs(t *testing.T) {
 
 // The functions of package power fail at once for a locked BMC, and retry while the source of the
 // locks is unavailable.
-func TestVerbsBehindAGuard(t *testing.T) {
+func TestOperationsBehindAGuard(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		machine := newMachineOn()
 		start := time.Now()

@@ -60,7 +60,7 @@ func newMachineOn() *powertest.Machine  { return &powertest.Machine{Initial: pow
 func newMachineOff() *powertest.Machine { return &powertest.Machine{} }
 
 // TurnOn, TurnOff and Cycle send only the commands that are needed, however the BMC misbehaves.
-func TestVerbs(t *testing.T) {
+func TestOperations(t *testing.T) {
 	type operation = func(context.Context, power.Controller, power.BMC, ...power.Option) error
 	with := func(op operation, opts ...power.Option) operation {
 		return func(ctx context.Context, ctl power.Controller, bmc power.BMC, _ ...power.Option) error {
@@ -637,7 +637,7 @@ func TestSetBoot(t *testing.T) {
 
 // SetBoot clears an override for one boot that the BMC made persistent. Otherwise the machine would
 // boot from the network every time, and might be erased.
-func TestSetBootClearsUnaskedPersistence(t *testing.T) {
+func TestSetBootClearsUnrequestedPersistence(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := &powertest.Machine{BootFilter: func(b power.Boot) power.Boot { b.Persistent = true; return b }}
 

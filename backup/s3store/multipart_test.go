@@ -204,7 +204,7 @@ func TestPutRetriesFailedRequests(t *testing.T) {
 
 // Fault row 26: whatever happens to an upload, there is the whole object or none, and no parts are
 // left.
-func TestRow26TornUpload(t *testing.T) {
+func TestTornUploadLeavesNoObject(t *testing.T) {
 	tests := []struct {
 		name       string
 		op         string

@@ -147,7 +147,7 @@ func TestStoreWorksBehindAProxyThatChangesAcceptEncoding(t *testing.T) {
 
 // Fault row 27: some servers reject the checksums of newer clients, so none are sent. Every body
 // still has a digest: the signed SHA-256 over HTTP, and Content-MD5 over TLS.
-func TestRow27NoTrailers(t *testing.T) {
+func TestUploadsHaveDigestsButNoTrailers(t *testing.T) {
 	tests := map[string]struct {
 		usesTLS             bool
 		wantSHA256, wantMD5 string // patterns for the headers

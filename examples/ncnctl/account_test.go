@@ -33,7 +33,7 @@ func getFromAPI[T any](o operator, path string) (reply T) {
 }
 
 // The command line and the progress page must describe a job in the same way.
-func TestTerminalAndPageGiveOneAccountOfAFailedNode(t *testing.T) {
+func TestTerminalAndPageAgreeOnAFailedNode(t *testing.T) {
 	onCSMCluster(t, fakes.CSM12, func(o operator) {
 		o.failAt("ncn-w001", "restore")
 		_, _, stderr := o.run("rebuild", "ncn-w001", "--image", "ncn-images/k8s:0.1.110", "--confirm", "ncn-w001")
@@ -56,7 +56,7 @@ func TestTerminalAndPageGiveOneAccountOfAFailedNode(t *testing.T) {
 	})
 }
 
-func TestTerminalAndPageGiveOneAccountOfARunningNode(t *testing.T) {
+func TestTerminalAndPageAgreeOnARunningNode(t *testing.T) {
 	onCSMCluster(t, fakes.CSM16, func(o operator) {
 		var shown, phases, listed string
 		var page api.JobProgress

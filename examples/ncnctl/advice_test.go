@@ -123,7 +123,7 @@ func (o operator) failAction(command string, phase ncn.Phase, failure error) str
 	return id
 }
 
-func TestAdviceNamesTheJobThatHasPendingAnAction(t *testing.T) {
+func TestAdviceNamesTheJobWithAPendingAction(t *testing.T) {
 	for _, command := range []string{"uncordon", "drain", "power on"} {
 		t.Run(command, func(t *testing.T) {
 			onCSMCluster(t, fakes.CSM16, func(o operator) {

@@ -40,7 +40,7 @@ func countPatched(cluster *fakes.Cluster) (count int) {
 }
 
 // A new kernel kills each node some minutes after its boot, and the masters go first.
-func TestBadKernelDoesNotCostTheControlPlane(t *testing.T) {
+func TestBadKernelTakesDownOnlyOneMaster(t *testing.T) {
 	for _, lifetime := range []time.Duration{time.Minute, 5 * time.Minute, 25 * time.Minute} {
 		t.Run(lifetime.String(), func(t *testing.T) {
 			withShippedTimer(t, func(t *testing.T, cluster *fakes.Cluster, timer ncn.Timer) {

@@ -123,7 +123,7 @@ func TestContinueTakesConsentAfterAConfirmation(t *testing.T) {
 	})
 }
 
-func TestContinueTakesConsentForANodeThatHasNotBegun(t *testing.T) {
+func TestContinueTakesConsentForAnUnstartedNode(t *testing.T) {
 	onCSMCluster(t, fakes.CSM16, func(o operator) {
 		o.backUp("ncn-w002")
 		o.failJobAt("ncn-s002", "backup", "rebuild ncn-s002 ncn-w002")

@@ -13,7 +13,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-func TestContinueOfAJobThatErasesAsksAgain(t *testing.T) {
+func TestContinueOfAJobThatErasesPromptsAgain(t *testing.T) {
 	onCSMCluster(t, fakes.CSM12, func(o operator) {
 		o.failJobAt("ncn-w002", "backup", "rebuild ncn-w001 ncn-w002 ncn-w003 --image ncn-images/k8s:0.1.110")
 		id := o.newestJob().ID
@@ -69,7 +69,7 @@ func TestNodeThatCameUpLateIsLeftToItsJob(t *testing.T) {
 
 // A suggested command that adds consent omits --confirm, so that the operator sees the prompt
 // again.
-func TestLinesThatAddConsentAskAgain(t *testing.T) {
+func TestCommandsThatAddConsentPromptAgain(t *testing.T) {
 	onCSMCluster(t, fakes.CSM12, func(o operator) {
 		o.backUp("ncn-s002")
 		o.turnOff("ncn-s002")

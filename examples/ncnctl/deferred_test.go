@@ -75,7 +75,7 @@ func TestDeferredNodeIsWaivedSkippedOrCanceled(t *testing.T) {
 	}
 }
 
-func TestToleratedFailureBesideADeferredNodeExitsAsFailed(t *testing.T) {
+func TestToleratedFailureWithADeferredNodeExitsAsFailed(t *testing.T) {
 	onCSMCluster(t, fakes.CSM16, func(o operator) {
 		o.refuseNode("ncn-w001", ncn.Disruption)
 		o.failAt("ncn-w002", "backup")

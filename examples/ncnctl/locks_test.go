@@ -26,7 +26,7 @@ func (o operator) failToFlash(node string) string {
 	return o.newestJob().ID
 }
 
-func TestForcedUnlockShowsThePendingItemsAndAsks(t *testing.T) {
+func TestForcedUnlockShowsThePendingItemsAndPrompts(t *testing.T) {
 	onCSMCluster(t, fakes.CSM16, func(o operator) {
 		id := o.failToFlash("ncn-w001")
 
@@ -112,7 +112,7 @@ func TestCommandWaitsForTheLockOfAnotherJob(t *testing.T) {
 }
 
 // A command releases the lock of a failed node that is healthy again. A dry run does not.
-func TestCommandHealsTheEntryOfARepairedNode(t *testing.T) {
+func TestCommandReleasesTheLockOfARepairedNode(t *testing.T) {
 	onCSMCluster(t, fakes.CSM16, func(o operator) {
 		o.failAt("ncn-m002", "uncordon")
 		o.expectConfirmed(exitFailed, "reboot ncn-m002")
@@ -127,7 +127,7 @@ func TestCommandHealsTheEntryOfARepairedNode(t *testing.T) {
 	})
 }
 
-func TestUnattendedIsBlockedBesideTheFailedNodeOfAnotherJob(t *testing.T) {
+func TestUnattendedIsBlockedByTheFailedNodeOfAnotherJob(t *testing.T) {
 	onCSMCluster(t, fakes.CSM16, func(o operator) {
 		o.site.Limits.MaxUnavailable = 2
 		o.expectConfirmed(exitOK, "drain ncn-w001")
@@ -152,7 +152,7 @@ func TestDoctorChecksThePermissionsForLocks(t *testing.T) {
 	}
 }
 
-func TestDoctorCreatesNothingAndFindsADamagedRecord(t *testing.T) {
+func TestDoctorCreatesNothingAndFindsADamagedLockTable(t *testing.T) {
 	onCSMCluster(t, fakes.CSM16, func(o operator) {
 		require.Contains(o.t, o.expectText(exitOK, "doctor"), "locks - good")
 

@@ -69,7 +69,7 @@ func TestRefusalListsTheLossesOfAllNodesAndItsCommandWorks(t *testing.T) {
 }
 
 // The --accept-shown flag only works with a prompt, where an operator sees the list of losses.
-func TestAcceptShownNeedsAttentionWhoSeesTheList(t *testing.T) {
+func TestAcceptShownRequiresAPrompt(t *testing.T) {
 	// Each function returns a command that needs consent for both workers.
 	tests := map[string]func(operator) string{
 		"new job": func(o operator) string {
@@ -116,7 +116,7 @@ func (o operator) addVolume(name string) {
 	require.NoError(o.t, m.PutFile("/mnt/"+name+"/rows", fakes.File{Mode: 0o600, Data: []byte("rows")}))
 }
 
-func TestAcceptShownDoesNotCoverChangesDuringTheQuestion(t *testing.T) {
+func TestAcceptShownDoesNotCoverChangesDuringThePrompt(t *testing.T) {
 	tests := map[string]func(operator){
 		"volume is rebound": operator.rebindVolume,
 		"volume is added":   func(o operator) { o.addVolume("late") },

@@ -21,7 +21,7 @@ func (o operator) passNight(command string) {
 }
 
 // One worker that cannot be rebooted does not delay security updates on the others.
-func TestNightlyGoesOnBesideOneTroubledWorker(t *testing.T) {
+func TestNightlyContinuesDespiteOneTroubledWorker(t *testing.T) {
 	tests := map[string]func(operator){
 		"dead": func(o operator) { o.Machine("ncn-w001").PowerOff() },
 		"pod without a controller": func(o operator) {
@@ -76,7 +76,7 @@ func TestNightlyOnANodeAdmitsItsReboots(t *testing.T) {
 
 // A node does not survive its reboot, and its Node is deleted. The guide's remedy, skip and
 // continue, must get the timer going again (kubereboot/kured#847).
-func TestNightlyGoesOnAfterALostNodeWasSkipped(t *testing.T) {
+func TestNightlyContinuesAfterALostNodeWasSkipped(t *testing.T) {
 	onPlainCluster(t, ordinaryCluster, func(o operator) {
 		o.requestReboots("ncn-w001", "ncn-w005")
 		time.AfterFunc(time.Minute, o.Machine("ncn-w001").PowerOff)

@@ -216,7 +216,7 @@ func compareEntryPoints(t *testing.T, r request, faultyStep string) (want effect
 
 // Every operation runs through each entry point: once without a fault, and then with a failure at
 // each step that calls the cluster, followed by a continue.
-func TestAllEntriesHaveEqualEffects(t *testing.T) {
+func TestAllEntryPointsHaveEqualEffects(t *testing.T) {
 	untested := ncn.Ops()
 	stride := level.Size(18, 6, 1)
 	for n, r := range listRequests() {
@@ -258,7 +258,7 @@ func TestAllEntriesHaveEqualEffects(t *testing.T) {
 	require.Empty(t, untested)
 }
 
-func TestAllEntriesRefuseAlike(t *testing.T) {
+func TestAllEntryPointsRefuseAlike(t *testing.T) {
 	const host = "ncn-w001"
 	submitOtherJob := func(tr *trial) {
 		id, err := tr.jobs.Submit(tr.t.Context(), ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"ncn-w002", host}})

@@ -215,7 +215,7 @@ func TestPlanSaysThatDisksAreNotEnforced(t *testing.T) {
 	})
 }
 
-func TestServeAnswersNodesThatBoot(t *testing.T) {
+func TestServeRespondsToBootingNodes(t *testing.T) {
 	otherServer, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	go func() {

@@ -117,7 +117,7 @@ func TestCommandToALockedBMCIsOnlyInTheJournal(t *testing.T) {
 	require.Contains(t, stdout, "CSM keeps all management nodes locked", "the site file's reason")
 }
 
-func TestAdviceAfterAFailedSoakLetsTheJobGoOn(t *testing.T) {
+func TestAdviceAfterAFailedSoakLetsTheJobContinue(t *testing.T) {
 	onKubeadmCluster(t, withoutBMCs, func(o operator) {
 		time.AfterFunc(20*time.Minute, o.Machine("worker1").Reboot)
 		code, next := o.runConfirmed("reboot worker1 worker2 --canary 1 --soak 30m --confirm lab:2")

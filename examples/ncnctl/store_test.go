@@ -68,7 +68,7 @@ func TestUnmountedOrForeignStoreIsRefused(t *testing.T) {
 	}
 }
 
-func TestBackupsMarksThoseThatLackFiles(t *testing.T) {
+func TestBackupsCommandMarksPartialBackups(t *testing.T) {
 	onCSMCluster(t, fakes.CSM16, func(o operator) {
 		o.backUp("ncn-w002")
 		o.turnOff("ncn-w002")

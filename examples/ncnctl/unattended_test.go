@@ -249,7 +249,7 @@ func TestInterruptOfUnattendedFinishesItsNodeAndPausesNothing(t *testing.T) {
 	})
 }
 
-func TestUnattendedGoesOnBesideAWorkerThatDiesDuringAReboot(t *testing.T) {
+func TestUnattendedContinuesIfAWorkerDiesDuringAReboot(t *testing.T) {
 	onPlainCluster(t, ordinaryCluster, func(o operator) {
 		o.requestReboots("ncn-w001", "ncn-w002", "ncn-w006")
 		time.AfterFunc(time.Minute, o.Machine("ncn-w002").PowerOff) // shares a StatefulSet with ncn-w001

@@ -156,7 +156,7 @@ func TestServerWithTLSAndAPrivateCA(t *testing.T) {
 	assert.NotEqual(t, http.StatusOK, get(strings.Replace(url, "https", "http", 1)+"/healthz"))
 }
 
-func TestServerAnswersNodesForTheInstallerOfItsSite(t *testing.T) {
+func TestServerServesTheInstallerOfItsSite(t *testing.T) {
 	free, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	require.NoError(t, free.Close())

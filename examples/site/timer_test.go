@@ -86,7 +86,7 @@ func (r *reportedTimer) readMetrics() string {
 	return string(text)
 }
 
-func TestTimerSendsOnlyNewsAndAWeeklyReminder(t *testing.T) {
+func TestTimerSendsOnlyChangesAndAWeeklyReminder(t *testing.T) {
 	withReportedTimer(t, func(t *testing.T, timer *reportedTimer) {
 		timer.Kubernetes().Cordon(worker, "ops")
 		require.Contains(t, timer.runNight(), "needs-attention deferred ncn-w001")
@@ -125,7 +125,7 @@ func TestTimerSendsOnlyNewsAndAWeeklyReminder(t *testing.T) {
 }
 
 // A timer that is blocked by a failed node reports that only once.
-func TestRestIsReportedOnce(t *testing.T) {
+func TestBlockedTimerIsReportedOnce(t *testing.T) {
 	withReportedTimer(t, func(t *testing.T, timer *reportedTimer) {
 		time.AfterFunc(time.Minute, timer.Machine(worker).PowerOff)
 
@@ -154,7 +154,7 @@ func TestRefusalAndItsEndAreReportedOnce(t *testing.T) {
 	})
 }
 
-func TestFailedNoticeIsSentAgain(t *testing.T) {
+func TestFailedNotificationIsSentAgain(t *testing.T) {
 	withReportedTimer(t, func(t *testing.T, timer *reportedTimer) {
 		timer.site.File.Journal = "journal"
 		timer.Kubernetes().Cordon(worker, "ops")
@@ -171,7 +171,7 @@ func TestFailedNoticeIsSentAgain(t *testing.T) {
 	})
 }
 
-func TestNoticeThatCannotBeRememberedIsRepeated(t *testing.T) {
+func TestNotificationThatCannotBeRecordedIsRepeated(t *testing.T) {
 	withReportedTimer(t, func(t *testing.T, timer *reportedTimer) {
 		timer.site.File.Journal = filepath.Join(os.DevNull, "journal")
 		timer.Kubernetes().Cordon(worker, "ops")

@@ -126,7 +126,7 @@ func TestSeparateClientsLoseNoUpdate(t *testing.T) {
 }
 
 // A node's phone-home call writes back the boot parameters that the service read earlier.
-func TestDisarmBesidePhoneHome(t *testing.T) {
+func TestDisarmDuringPhoneHome(t *testing.T) {
 	const xname = "x3000c0s1b0n0"
 	layout := fakes.Layout{
 		Workers: 1, PhoneHome: true, POST: time.Second, Boot: 2 * time.Second, PowerDelay: time.Second,

@@ -91,7 +91,7 @@ func TestProjectionConforms(t *testing.T) {
 }
 
 // Over a real socket, a lost response closes the connection.
-func TestCPSLosesAnswersOnTheWire(t *testing.T) {
+func TestCPSLosesResponsesOnTheWire(t *testing.T) {
 	cluster := fakes.NewCluster(t, fakes.Layout{Workers: 2})
 	server := startTestServer(t, fakehttp.Config{Cluster: cluster})
 	cps := csm.NewServices(csm.Config{Gateway: server.URL, HTTP: server.Client()}).CPS

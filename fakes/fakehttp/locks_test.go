@@ -184,9 +184,9 @@ type tokenSource struct{ token lifecycle.Secret }
 
 func (s tokenSource) Token(context.Context, bool) (lifecycle.Secret, error) { return s.token, nil }
 
-// TestLocksAnswers checks HSM's exact responses (hms-smd, cmd/smd/smd-api.go, and its negative
+// TestLockResponses checks HSM's exact responses (hms-smd, cmd/smd/smd-api.go, and its negative
 // tests of the locks).
-func TestLocksAnswers(t *testing.T) {
+func TestLockResponses(t *testing.T) {
 	cluster := fakes.New(fakes.Layout{Workers: 2})
 	h := fakehttp.New(fakehttp.Config{Cluster: cluster})
 	detail := func(status int, text string) string {
@@ -261,9 +261,9 @@ func TestLocksAnswers(t *testing.T) {
 	})
 }
 
-// TestSecretsAnswers checks the exact responses of SCSD and Vault, and that events contain no
+// TestSecretResponses checks the exact responses of SCSD and Vault, and that events contain no
 // secrets.
-func TestSecretsAnswers(t *testing.T) {
+func TestSecretResponses(t *testing.T) {
 	cluster := fakes.New(fakes.Layout{Workers: 2})
 	root := lifecycle.Credential{Username: "root", Password: lifecycle.NewSecret("initial0")}
 	cluster.SetBMCCredential("ncn-w001", root)

@@ -14,7 +14,7 @@ import (
 )
 
 // An owner that has lost its lease has no effect, even if no other owner has written a record.
-func TestFenceAsksForTheLease(t *testing.T) {
+func TestFenceChecksTheLease(t *testing.T) {
 	countEffects := func(j journal.Journal, meanwhile func()) (n int) {
 		step := lifecycle.Step{ID: "power-off", Effect: lifecycle.OneShot, Do: func(ctx context.Context) error {
 			meanwhile()

@@ -94,7 +94,7 @@ func TestRunThatIsInterruptedInItsReservationResumes(t *testing.T) {
 	require.Contains(t, script.takeEffects(), "enter b, do b, enter c, do c, do z, leave unused=false")
 }
 
-func TestFenceAsksForTheReservation(t *testing.T) {
+func TestFenceChecksTheReservation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		script, p := newReservedPlan()
 		var responses []lifecycle.Kind

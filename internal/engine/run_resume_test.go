@@ -203,7 +203,7 @@ func TestSecondCancelEndsTheWaitOfAnInterruptedFinalStep(t *testing.T) {
 }
 
 // The deadline of a wait falls into a probe. The error must still name the blocker.
-func TestTimeoutNamesTheBlockerAndNotTheProbeThatItCut(t *testing.T) {
+func TestTimeoutNamesTheBlockerAndNotTheInterruptedProbe(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		err := lifecycle.Wait(t.Context(), "the node", time.Second, 10*time.Second+time.Millisecond,
 			func(ctx context.Context) (bool, string, error) {

@@ -10,7 +10,7 @@ import (
 	"github.com/ncnkit/lifecycle/internal/jobscope"
 )
 
-func TestOnlyAPreviewSharesAnswersAndNeverErrors(t *testing.T) {
+func TestOnlyAPreviewSharesResultsAndNeverErrors(t *testing.T) {
 	tests := map[string]struct {
 		newScope  func(context.Context) context.Context
 		wantReads int

@@ -81,7 +81,7 @@ func TestJobPhasesEncloseDeferredHostsAgain(t *testing.T) {
 	})
 }
 
-func TestFailedHostIsContinuedAfterTheTimeForStarts(t *testing.T) {
+func TestFailedHostIsContinuedPastNotAfter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fleet := newTestFleet()
 		j := journal.NewMemory()
@@ -97,7 +97,7 @@ func TestFailedHostIsContinuedAfterTheTimeForStarts(t *testing.T) {
 	})
 }
 
-func TestLastHostWaitsForTheCanaryBesideADeferredAfterJob(t *testing.T) {
+func TestLastHostWaitsForTheCanaryWhileAfterJobIsDeferred(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fleet := newTestFleet()
 		r := fleet.newRollout(rollout.Policy{Canary: 1, MaxConcurrent: 2}, withJobPhases(hostNames(3)))
@@ -113,7 +113,7 @@ func TestLastHostWaitsForTheCanaryBesideADeferredAfterJob(t *testing.T) {
 	})
 }
 
-func TestContinueAsksTheHealthGateIfTheLastHostWasTheCanary(t *testing.T) {
+func TestContinueRunsTheHealthGateIfTheLastHostWasTheCanary(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fleet := newTestFleet()
 		j := journal.NewMemory()

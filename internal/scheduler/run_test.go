@@ -548,7 +548,7 @@ func TestRolloutIsTakenOver(t *testing.T) {
 }
 
 // The run of a host is resumed after a short failure of its journal.
-func TestRolloutOutlivesAJournalFault(t *testing.T) {
+func TestRolloutSurvivesAJournalFault(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fleet := newTestFleet()
 		j := journal.NewMemory()
@@ -570,7 +570,7 @@ func TestRolloutOutlivesAJournalFault(t *testing.T) {
 }
 
 // One failed read of the journal stops neither the rollout nor its hosts.
-func TestRolloutOutlivesOneFailedRead(t *testing.T) {
+func TestRolloutSurvivesOneFailedRead(t *testing.T) {
 	for _, run := range []string{"r1", "r1-w001"} {
 		t.Run(run, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -835,7 +835,7 @@ func TestRolloutWaitsForAnotherRun(t *testing.T) {
 }
 
 // A panic in the caller's code fails the host, and the rollout continues.
-func TestRolloutOutlivesPanics(t *testing.T) {
+func TestRolloutSurvivesPanics(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fleet := newTestFleet()
 		j := journal.NewMemory()

@@ -83,7 +83,7 @@ func newCredentials(t *testing.T, serial int64) credentialsFunc {
 
 // The certificate may be in a Secret of the managed cluster, whose outage must not stop the
 // journal.
-func TestLastCertificateOutlastsItsSource(t *testing.T) {
+func TestLastCertificateIsUsedWhileItsSourceFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		source := newCredentials(t, 1)
 		j := New(Config{Endpoints: []string{"https://etcd-1:2379"}, Credentials: &source})

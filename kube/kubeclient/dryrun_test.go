@@ -12,7 +12,7 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-func TestAdmissionAnswersToADryRun(t *testing.T) {
+func TestAdmissionResponsesToADryRun(t *testing.T) {
 	const webhook = `admission webhook "guard.example" `
 	tests := []struct {
 		code    int

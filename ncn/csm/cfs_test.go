@@ -172,7 +172,7 @@ func TestComponentVersions(t *testing.T) {
 }
 
 // Responses that violate the API are refused.
-func TestComponentAnswers(t *testing.T) {
+func TestComponentResponses(t *testing.T) {
 	tests := []struct {
 		name, v2, v3 string // by default, v3 is v2 with the field names in snake case
 		want         csm.Component

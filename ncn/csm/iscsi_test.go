@@ -403,7 +403,7 @@ func (s *iscsiSite) runScript(node, name string, args ...string) string {
 	return string(out.Stdout)
 }
 
-func TestWorkerThatAClientCannotSpareIsRefused(t *testing.T) {
+func TestWorkerThatAnISCSIClientDependsOnIsRefused(t *testing.T) {
 	stop := func(unit string) func(*iscsiSite) {
 		return func(s *iscsiSite) {
 			client, _ := fakeaccess.ClusterOf(s.Cluster).ConnectToClient(s.clients[0])

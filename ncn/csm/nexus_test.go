@@ -225,7 +225,7 @@ func TestWorkerPullsOncePerJob(t *testing.T) {
 }
 
 // The pulls fail if they are canceled before all have begun, even if the running ones succeed.
-func TestCanceledPullsAreNoSuccess(t *testing.T) {
+func TestCanceledPullsFail(t *testing.T) {
 	runOnWorkers(t, "2 workers", 2, func(t *testing.T, f *workerFixture) {
 		ctx, cancel := context.WithCancel(t.Context())
 		f.recordPulls(nexusImage, sidecarImage).before = func(context.Context, string, string) error {

@@ -79,7 +79,7 @@ func withRunningOrder(t *testing.T, test func(ctx context.Context, t *testing.T,
 	})
 }
 
-func TestWrongMachineUsesTheOrderUp(t *testing.T) {
+func TestWrongMachineConsumesTheOrder(t *testing.T) {
 	withRunningOrder(t, func(ctx context.Context, t *testing.T, s *site, o ncn.InstallOrder) {
 		require.NoError(t, s.Arm(ctx, o))
 		identity := s.boot()
@@ -108,7 +108,7 @@ func TestRepeatedArmKeepsTheProgress(t *testing.T) {
 	})
 }
 
-func TestStrangersAndReplaysChangeNothing(t *testing.T) {
+func TestUnknownClientsAndReplaysChangeNothing(t *testing.T) {
 	withRunningOrder(t, func(ctx context.Context, t *testing.T, s *site, o ncn.InstallOrder) {
 		require.NoError(t, s.Arm(ctx, o))
 		stale, identity := s.boot(), s.boot()

@@ -64,7 +64,7 @@ func TestReadersNeverTakeThePort(t *testing.T) {
 	require.False(t, s.listener.isPeerThere(t.Context()), "a reader is listening")
 }
 
-func TestPortOfAStrangerIsRefused(t *testing.T) {
+func TestPortOfAnotherProgramIsRefused(t *testing.T) {
 	stranger := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	defer stranger.Close()
 	s, o := newSite(t, listenAt(stranger.Listener.Addr().String())), newOrder("r1")

@@ -105,7 +105,7 @@ func jsonHandler(doc string) http.HandlerFunc {
 }
 
 // Hostile and malformed responses end with an error that names the problem.
-func TestHostileAnswers(t *testing.T) {
+func TestHostileResponses(t *testing.T) {
 	elsewhere := httptest.NewTLSServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		t.Errorf("another host received a request for %s with %q", r.URL, r.Header)
 	}))
@@ -411,7 +411,7 @@ func TestHarmlessRedirect(t *testing.T) {
 }
 
 // Whatever the response, a command is sent once, and its error has the right kind and no secrets.
-func TestHostileCommandAnswers(t *testing.T) {
+func TestHostileCommandResponses(t *testing.T) {
 	status := func(code int, body string, header ...string) http.HandlerFunc {
 		return func(w http.ResponseWriter, _ *http.Request) {
 			for i := 0; i+1 < len(header); i += 2 {

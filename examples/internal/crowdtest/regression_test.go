@@ -75,7 +75,7 @@ func TestNodeThatADeadOwnerLeftOffHasRepairs(t *testing.T) {
 	})
 }
 
-func TestReleaseRemovesDeadWaiter(t *testing.T) {
+func TestUnlockRemovesDeadWaiter(t *testing.T) {
 	withTwoProcesses(t, func(t *testing.T, first, second *process) {
 		second.site.Timeouts.MinReady = time.Second // the reboot must end before the waiter's reservation lapses
 		time.AfterFunc(time.Second, func() { _ = ncn.Reboot(first.ctx, first.site.Host("ncn-w002")) })

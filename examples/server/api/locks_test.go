@@ -93,7 +93,7 @@ func rebootInParallel(t *testing.T, nodes string) {
 
 // The eleven requests of a rebuild hand the node's lock on to each other, and release it at the
 // end.
-func TestElevenStepsLeaveTheRecordEmpty(t *testing.T) {
+func TestElevenStepsLeaveNoLock(t *testing.T) {
 	images := map[string]string{
 		"ncn-m002": `"ncn-images/k8s", "version": "0.1.110"`, "ncn-w002": `"ncn-images/k8s", "version": "0.1.110"`,
 		"ncn-s002": `"ncn-images/ceph", "version": "0.1.113"`,

@@ -327,7 +327,7 @@ func TestOwnKindIsAcceptedOnlyIfListed(t *testing.T) {
 	})
 }
 
-func TestReadyzTellsStrangersNothing(t *testing.T) {
+func TestReadyzHidesDetailsFromAnonymousCallers(t *testing.T) {
 	srv := newEmbeddedServer(t, fakes.Layout{Workers: 3})
 	var log strings.Builder
 	srv.Log = slog.New(slog.NewTextHandler(&log, nil))

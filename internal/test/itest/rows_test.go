@@ -83,11 +83,11 @@ var rows = map[string][]string{
 		"internal/test/itest.TestWipeUnderPodsOfDaemonSets",
 	},
 	"17 the wipe fails at one of the disks": {
-		"ncn/tests/rebuild.TestRebuildStopsWhereADiskIsTaken",
+		"ncn/tests/rebuild.TestRebuildStopsAtADiskThatBecomesBusy",
 		"internal/test/itest.TestWipeStopsWhereADiskIsTaken",
 	},
 	"18 a BMC accepts a command and does nothing": {
-		"power.TestVerbs",
+		"power.TestOperations",
 		"power/ipmi.TestIgnoredCommand",
 		"power/redfish.TestPersonality",
 		"ncn/tests/rebuild.TestFatalFaultsLeaveNoNodeArmed: the BMC never obeys",
@@ -103,20 +103,20 @@ var rows = map[string][]string{
 		"internal/test/itest.TestBadNetworkFromIPMITool",
 	},
 	"20 a soft power-off is ignored": {
-		"power.TestVerbs: soft first, ignored, then hard",
-		"power.TestVerbs: soft first, force is refused",
+		"power.TestOperations: soft first, ignored, then hard",
+		"power.TestOperations: soft first, force is refused",
 	},
 	"26 an upload is torn": {
 		"backup.TestVerifyFindsDamage",
 		"backup.TestVerifyReportsMismatch",
 		"backup.TestBoundedMemory",
-		"backup/s3store.TestRow26TornUpload",
+		"backup/s3store.TestTornUploadLeavesNoObject",
 		"ncn/tests/rebuild.TestBackupThatDoesNotReadBack",
 		"internal/test/itest.TestS3KilledUpload",
 		"internal/test/itest.TestS3WrongDigest",
 	},
 	"27 a store rejects checksums in trailers": {
-		"backup/s3store.TestRow27NoTrailers",
+		"backup/s3store.TestUploadsHaveDigestsButNoTrailers",
 		"backup/s3store.TestConformanceOfDialects",
 	},
 	"28 an archive that must not be unpacked": {

@@ -16,7 +16,7 @@ import (
 // FlagInstaller is a custom installer that, like Foreman, only has a build flag for each node. It
 // erases disks without waiting for admission.
 type FlagInstaller struct {
-	W            *fakes.Cluster
+	Cluster      *fakes.Cluster
 	Refusal      error            // the result of Check
 	IgnoresImage bool             // install Debian 12, whatever was ordered
 	StaysArmed   bool             // keep reporting the node as armed after the first Arm
@@ -32,11 +32,11 @@ func (i *FlagInstaller) Arm(ctx context.Context, o ncn.InstallOrder) error {
 	if o.Image != nil && !i.IgnoresImage {
 		image = *o.Image
 	}
-	return i.W.SetBuildFlag(ctx, o.Node.Name, image)
+	return i.Cluster.SetBuildFlag(ctx, o.Node.Name, image)
 }
 
 func (i *FlagInstaller) Disarm(ctx context.Context, n lifecycle.Node) error {
-	return i.W.ClearBuildFlag(ctx, n.Name)
+	return i.Cluster.ClearBuildFlag(ctx, n.Name)
 }
 
 func (*FlagInstaller) RequiresAdmission() bool { return false }
@@ -44,7 +44,7 @@ func (*FlagInstaller) RequiresAdmission() bool { return false }
 func (*FlagInstaller) Admit(context.Context, ncn.InstallOrder) error { return errors.ErrUnsupported }
 
 func (i *FlagInstaller) Status(ctx context.Context, n lifecycle.Node) (ncn.InstallStatus, error) {
-	next, err := i.W.BuildFlag(ctx, n.Name)
+	next, err := i.Cluster.BuildFlag(ctx, n.Name)
 	if i.StaysArmed && i.Order.ID != "" {
 		next.Armed = true
 	}

@@ -103,7 +103,7 @@ func TestRecoveryOfEarlierLosses(t *testing.T) {
 }
 
 // In these sequences, an old run is resumed after another job has rebuilt its node.
-func TestOvertakenRunLeavesNodeAloneWithoutRecord(t *testing.T) {
+func TestOvertakenRunLeavesNodeAloneWithoutLockTable(t *testing.T) {
 	for _, seed := range []uint64{3, 136} {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			s := newBasicSequence(seed)
@@ -115,7 +115,7 @@ func TestOvertakenRunLeavesNodeAloneWithoutRecord(t *testing.T) {
 }
 
 // A run is killed before its first change, and resumed after another job has rebuilt its node.
-func TestOvertakenRunDoesNotReviveItsInheritedEntry(t *testing.T) {
+func TestOvertakenRunDoesNotReviveItsInheritedLock(t *testing.T) {
 	s := newSequence(kubeadmSeeds + 540)
 	requireRecovered(t, s, s.playActions(t))
 }

@@ -44,7 +44,7 @@ func TestHostStatusClaimsOnlyWhatCephReports(t *testing.T) {
 	}
 }
 
-func TestOnlyAnotherStorageNodeAnswersForCeph(t *testing.T) {
+func TestCephIsQueriedOnlyThroughAnotherStorageNode(t *testing.T) {
 	check := func(d OSDDestroyer, ctx context.Context) error {
 		_, err := d.Host.Client.HostStatus(ctx, "s0")
 		return err

@@ -56,7 +56,7 @@ func TestDisksToEraseHoldOnlyOSDsOfThisCluster(t *testing.T) {
 	}
 }
 
-func TestCephMustBeAbleToSpareTheOSDs(t *testing.T) {
+func TestCephMustTolerateTheLossOfTheOSDs(t *testing.T) {
 	find := func(d OSDDestroyer, ctx context.Context) error {
 		_, err := d.Host.FindOSDsToDestroy(ctx, d.Wiper.Selection.Kept)
 		return err

@@ -86,7 +86,7 @@ func TestFstabEntryWithoutOptions(t *testing.T) {
 	require.Equal(t, "UUID=u1 /srv ext4 defaults 0 0", fstabEntry(FindMountsOffRoot(devices)[0]))
 }
 
-func TestLastingMounts(t *testing.T) {
+func TestPersistentMounts(t *testing.T) {
 	const srv = "mounted /srv /dev/sdb / u xfs rw\n"
 	tests := []struct{ name, tran, listing, want string }{
 		{"removable medium", "sata", "mounted /media/a /dev/sdb / u xfs rw", ""},
@@ -137,7 +137,7 @@ func TestListDevicesNeedsMounts(t *testing.T) {
 	}
 }
 
-func TestOnlyAWaiverPassesOverAFailedMount(t *testing.T) {
+func TestFailedMountIsSkippedOnlyIfWaived(t *testing.T) {
 	failed := &lifecycle.ExitError{Status: 32}
 	tests := map[string]struct {
 		reply               any

@@ -56,7 +56,7 @@ func backUpWithAttribute(t *testing.T, box toolbox, file, name, value string) (t
 	return tr, b
 }
 
-func TestAttributesAreNotErasedUnasked(t *testing.T) {
+func TestAttributesAreNotErasedWithoutConsent(t *testing.T) {
 	box := listToolboxes(t)[0]
 	tests := []struct{ file, name, value, want string }{
 		{"data/file", "system.posix_acl_access", testACL, "has an ACL"},

@@ -458,7 +458,7 @@ func TestRestoreKilledBeforeAnyCommand(t *testing.T) {
 
 // A truncated archive changes nothing. Tar alone would not ensure that, because it accepts an
 // archive that ends between two files.
-func TestRestoreOfAPartChangesNothing(t *testing.T) {
+func TestTruncatedRestoreChangesNothing(t *testing.T) {
 	for _, box := range listToolboxes(t) {
 		t.Run(box.name, func(t *testing.T) {
 			r := newRestoreFixture(t, box)

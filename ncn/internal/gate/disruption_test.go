@@ -33,7 +33,7 @@ func runStep(newStep func(gate.Disruption) lifecycle.Step) checkFunc {
 	return withoutDrain(func(d gate.Disruption, ctx context.Context) error { return stub.Step(ctx, newStep(d)) })
 }
 
-func TestPrechecksRefuseOnlyLastingBlockers(t *testing.T) {
+func TestPrechecksRefuseOnlyPermanentBlockers(t *testing.T) {
 	tests := []testCase{
 		{"a stale Node", rebooted("m1"), allowed},
 		{"a pod", podOn("m1"), refused},
@@ -81,7 +81,7 @@ func TestWaitsEndOnlyWithAnOpenGate(t *testing.T) {
 	runCases(t, runStep(gate.Disruption.WaitEtcdMemberHealthyStep), "m1", tests, skipFaults)
 }
 
-func TestRunAsksTheGateBeforeItsEffect(t *testing.T) {
+func TestRunChecksTheGateBeforeItsEffect(t *testing.T) {
 	for name, check := range map[string]checkFunc{
 		"step":    runStep(func(d gate.Disruption) lifecycle.Step { return d.WaitSafeToDisruptStep() }),
 		"recheck": withDrain(gate.Disruption.RecheckSafeToDisrupt),

@@ -240,7 +240,7 @@ func TestResumedRunGivesUpOnAnUnreachableNode(t *testing.T) {
 	})
 }
 
-func TestResumedRunAsksTheNodeOnce(t *testing.T) {
+func TestResumedRunInspectsTheNodeOnce(t *testing.T) {
 	f, ctx := newFixture(t, resumed)
 	require.NoError(t, f.checkNotOvertaken(ctx))
 
@@ -248,7 +248,7 @@ func TestResumedRunAsksTheNodeOnce(t *testing.T) {
 	require.NoError(t, f.checkNotOvertaken(ctx))
 }
 
-func TestCanceledQuestionIsAskedAgain(t *testing.T) {
+func TestCanceledInspectionIsRepeated(t *testing.T) {
 	f, ctx := newFixture(t, resumed)
 	canceled, cancel := context.WithCancel(ctx)
 	cancel()

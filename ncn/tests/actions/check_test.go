@@ -129,7 +129,7 @@ func TestOnlyACheckBeforeTheNextNodeIgnoresTheBudget(t *testing.T) {
 }
 
 // A check has passed, the owner is interrupted, and the node's health changes meanwhile.
-func TestCheckIsAskedAgainAfterAnInterruption(t *testing.T) {
+func TestCheckRunsAgainAfterAnInterruption(t *testing.T) {
 	tests := map[ncn.CheckStage]struct {
 		wantCordoned bool
 		wantPowerOns int
@@ -203,7 +203,7 @@ func TestSelectionOfChecks(t *testing.T) {
 }
 
 // CheckSafeToDisrupt, CheckHealthy and a dry run each run the site's checks for their stage.
-func TestGatesAskTheChecks(t *testing.T) {
+func TestGatesRunTheChecks(t *testing.T) {
 	rig.Run(t, threeWorkers(), func(t *testing.T, f *rig.Fixture) {
 		p := newProgram(f)
 		p.addCheck("quiet", ncn.Disruption)
@@ -287,7 +287,7 @@ func TestCheckScriptOnTheController(t *testing.T) {
 	}
 }
 
-func TestRebootWithoutBSSAsksChecks(t *testing.T) {
+func TestRebootWithoutBSSRunsChecks(t *testing.T) {
 	tests := map[string]func(*program){
 		"goss": func(p *program) {
 			p.Site.Platform.Tests = p.Cluster.Site().Platform.Tests
@@ -319,7 +319,7 @@ func TestRebootWithoutBSSChecksBMCBeforeDrain(t *testing.T) {
 }
 
 // The node is the only one that serves the root file systems of the compute nodes.
-func TestEveryDisruptionAsksForOtherDVSAndISCSIServers(t *testing.T) {
+func TestEveryDisruptionRequiresOtherDVSAndISCSIServers(t *testing.T) {
 	tests := map[string]func(*fakes.Cluster, ...string){
 		"DVS":   func(c *fakes.Cluster, workers ...string) { fakeaccess.ClusterOf(c).EnableDVSProjection(workers...) },
 		"iSCSI": (*fakes.Cluster).EnableISCSIProjection,
@@ -345,7 +345,7 @@ func TestEveryDisruptionAsksForOtherDVSAndISCSIServers(t *testing.T) {
 	}
 }
 
-func TestContinueAfterACheckBeforeTheNextNodeTakesNothingOut(t *testing.T) {
+func TestContinueAfterAFailedNextNodeCheckRepeatsOnlyTheCheck(t *testing.T) {
 	for _, op := range []ncn.Op{ncn.OpMaintain, ncn.OpReboot, ncn.OpRebuild} {
 		rig.Subtest(t, string(op), threeWorkers(), func(t *testing.T, f *rig.Fixture) {
 			p := newProgram(f)

@@ -306,7 +306,7 @@ func TestBootedActionRunsOnceAfterEachBootOfAJob(t *testing.T) {
 }
 
 // Once a run has started, it keeps an action's planned facts, even if Plan would now return others.
-func TestBegunActionKeepsItsFacts(t *testing.T) {
+func TestStartedRunKeepsTheFactsOfItsAction(t *testing.T) {
 	rig.Run(t, threeWorkers(), func(t *testing.T, f *rig.Fixture) {
 		p := newProgram(f)
 		version := "1.10"

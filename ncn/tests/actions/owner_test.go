@@ -13,7 +13,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-func TestContinueWithoutOwnStepErasesNothing(t *testing.T) {
+func TestContinueWithoutTheSitesActionErasesNothing(t *testing.T) {
 	rig.Run(t, threeWorkers(), func(t *testing.T, f *rig.Fixture) {
 		p := newProgram(f)
 		p.addAction("save-data", ncn.BeforeDisruption)

@@ -129,7 +129,7 @@ func TestOnlyALaterChangeMakesACallWithoutIDNew(t *testing.T) {
 	}
 }
 
-func TestSameCallAfterACrashErasesOnceBesideAServer(t *testing.T) {
+func TestRetryErasesOnceIfAServerHasResumedTheJob(t *testing.T) {
 	rig.Run(t, fourWorkers(), func(t *testing.T, f *rig.Fixture) {
 		first, crash := context.WithTimeout(t.Context(), 3*time.Minute)
 		defer crash()
@@ -160,7 +160,7 @@ func TestTemporaryErrorOfAJobWithAnIDCanPass(t *testing.T) {
 
 // Precondition promises that nothing has changed, so an error after the wipe must not have that
 // kind.
-func TestErasedNodeIsNoPrecondition(t *testing.T) {
+func TestFailureAfterTheWipeIsNotAPreconditionError(t *testing.T) {
 	rig.Run(t, fourWorkers(), func(t *testing.T, f *rig.Fixture) {
 		f.Machine("worker1").BreakInstaller(fakes.InstallerFails) // after it has erased the disks
 

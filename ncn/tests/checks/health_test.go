@@ -161,7 +161,7 @@ func TestOperationsOfARebuildRememberTheWorkOfTheNode(t *testing.T) {
 	}
 }
 
-func TestMasterWithoutItsControllerManagerIsNotBack(t *testing.T) {
+func TestMasterWithoutItsControllerManagerIsNotHealthy(t *testing.T) {
 	for _, hasEtcd := range []bool{false, true} {
 		rig.Subtest(t, fmt.Sprint("Site.Etcd: ", hasEtcd), rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 			f.PollLessOften()
@@ -212,7 +212,7 @@ func TestResumedRunRepeatsItsLastChecks(t *testing.T) {
 }
 
 // A new job inherits a check that failed after the uncordon, until the check passes or is waived.
-func TestNewJobAnswersForACheckThatFailedAfterTheUncordon(t *testing.T) {
+func TestNewJobInheritsACheckThatFailedAfterTheUncordon(t *testing.T) {
 	for _, op := range []ncn.Op{ncn.OpUpgrade, ncn.OpMaintain, ncn.OpUncordon, ncn.OpPostRebuildKube} {
 		rig.Subtest(t, string(op), rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 			f.PollLessOften()
@@ -233,7 +233,7 @@ func TestNewJobAnswersForACheckThatFailedAfterTheUncordon(t *testing.T) {
 	}
 }
 
-func TestUncordonAsksTheCheckThatHasCordonedTheNodeAgain(t *testing.T) {
+func TestUncordonRepeatsTheCheckThatCordonedTheNode(t *testing.T) {
 	rig.Run(t, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		f.PollLessOften()
 		f.Site.Checks = []ncn.Check{{

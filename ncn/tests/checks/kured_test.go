@@ -15,7 +15,7 @@ import (
 )
 
 // kured reboots a node whenever it gets its own lock, without checking the other nodes.
-func TestQuorumBesideKured(t *testing.T) {
+func TestQuorumWithKuredInstalled(t *testing.T) {
 	rig.Run(t, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		f.PollLessOften()
 		f.InstallKured()

@@ -191,7 +191,7 @@ func TestSafetyChecksCannotBeWaived(t *testing.T) {
 	})
 }
 
-func TestRebuildOutlastsAnOutageAfterTheErasing(t *testing.T) {
+func TestRebuildSurvivesAnOutageAfterTheWipe(t *testing.T) {
 	for _, service := range []string{"bss.", "kube.", "etcd.", "store.", "cfs."} {
 		rig.Subtest(t, service, rig.CSM(fakes.CSM16), func(t *testing.T, f *rig.Fixture) {
 			f.Site.Timeouts.Configuration = 10 * time.Minute

@@ -192,7 +192,7 @@ func (r suiteRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle
 }
 
 // The error of a suite without a response names the suite and the cause, and counts no tests.
-func TestSuiteThatCannotBeRunIsNoCountOfFailedTests(t *testing.T) {
+func TestSuiteThatCannotRunIsNotReportedAsFailedTests(t *testing.T) {
 	rig.Run(t, fakes.Layout{Workers: 1}, func(t *testing.T, f *rig.Fixture) {
 		f.Fail(fakes.Exec.Command("csm.validate"), lifecycle.Unavailable)
 

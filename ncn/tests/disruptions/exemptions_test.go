@@ -211,7 +211,7 @@ func TestFailedRepairDoesNotBlockANotReadyWorker(t *testing.T) {
 	})
 }
 
-func TestBriefAPIOutageDoesNotCostANotReadyWorkerItsRepair(t *testing.T) {
+func TestBriefAPIOutageDoesNotPreventRepairingANotReadyWorker(t *testing.T) {
 	rig.Run(t, withWorkers(4), func(t *testing.T, f *rig.Fixture) {
 		require.NoError(t, drain(f, "worker1"))
 		stopKubelets(f, "worker2")

@@ -21,7 +21,7 @@ import (
 // Node locks hold even if calls fail, callers give up, or the lock table is tampered with.
 
 // No other job releases a node's lock while the node is being rebuilt one operation at a time.
-func TestNothingHealsBetweenTheOperationsOfARebuild(t *testing.T) {
+func TestLockIsKeptBetweenTheOperationsOfARebuild(t *testing.T) {
 	for _, node := range []string{rig.Worker, rig.Master, rig.StorageNode} {
 		rig.Subtest(t, node, rig.SmallestCSM(), func(t *testing.T, f *rig.Fixture) {
 			for _, op := range f.RebuildOperations(node) {
@@ -109,7 +109,7 @@ func TestNewerLockTableStopsARunningJob(t *testing.T) {
 	})
 }
 
-func TestDeletedLockTableAdmitsNoWaiterBesideALiveOwner(t *testing.T) {
+func TestDeletedLockTableAdmitsNoWaiterWhileTheOwnerRuns(t *testing.T) {
 	for node, peer := range rig.PairOfEachRole() {
 		rig.Subtest(t, node, rig.LayoutWith(node), func(t *testing.T, f *rig.Fixture) {
 			var running atomic.Int32
@@ -235,7 +235,7 @@ func TestJobsOfOneIDInTwoJournalsTakeTurns(t *testing.T) {
 }
 
 // Several callers find the same stale lock, and all try to release it.
-func TestSeveralCallersHealOneLock(t *testing.T) {
+func TestSeveralCallersReleaseOneStaleLock(t *testing.T) {
 	workers := workerNames(5)
 	for name, shared := range map[string]bool{"one journal": true, "separate journals": false} {
 		rig.Subtest(t, name, withWorkers(len(workers)), func(t *testing.T, f *rig.Fixture) {
@@ -349,7 +349,7 @@ func TestLockStaysUntilTheFinalStepsOfAnActionHaveRun(t *testing.T) {
 	}
 }
 
-func TestCycledStorageNodeStaysUpBesideAFailedOne(t *testing.T) {
+func TestCycledStorageNodeStaysUpWhileAnotherHasFailed(t *testing.T) {
 	rig.Run(t, rig.SmallestCSM(), func(t *testing.T, f *rig.Fixture) {
 		f.RunAll("ncn-s002", ncn.OpPowerCycle) // healthy again, but still locked
 		f.AddFailingCheck(ncn.Return, "ncn-s003")
@@ -362,7 +362,7 @@ func TestCycledStorageNodeStaysUpBesideAFailedOne(t *testing.T) {
 }
 
 // Verifying another node in order to release its lock counts against the caller's deadline.
-func TestHealingKeepsTheDeadline(t *testing.T) {
+func TestAutomaticUnlockRespectsTheDeadline(t *testing.T) {
 	rig.Run(t, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		f.AddFailingCheck(ncn.NextNode, "worker1")
 		f.Site.Checks[0].Name = "rebalanced"
@@ -380,7 +380,7 @@ func TestHealingKeepsTheDeadline(t *testing.T) {
 }
 
 // The reboot of worker2 is interrupted while it is verifying worker1 in order to release that lock.
-func TestInterruptedHealingLocksNoNode(t *testing.T) {
+func TestInterruptedAutomaticUnlockBlocksNoNode(t *testing.T) {
 	rig.Run(t, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		repair := f.AddFailingCheck(ncn.Return, "worker1")
 		rig.RequireFailedCheck(t, f.Reboot("worker1", ncn.WithID("first")), "sensor")
@@ -396,7 +396,7 @@ func TestInterruptedHealingLocksNoNode(t *testing.T) {
 
 // The first owner loses access to the lock table while its node is off, and a second job takes
 // over.
-func TestCutOffOwnerDoesNotTurnOnTheNodeOfItsHeir(t *testing.T) {
+func TestCutOffOwnerDoesNotTurnOnTheNodeOfItsSuccessor(t *testing.T) {
 	for _, node := range []string{"ncn-s002", "worker1"} {
 		rig.Subtest(t, node, rig.LayoutWith(node), func(t *testing.T, f *rig.Fixture) {
 			var isOn bool
@@ -430,7 +430,7 @@ func TestCutOffOwnerDoesNotTurnOnTheNodeOfItsHeir(t *testing.T) {
 
 // A power cycle does not wait for the boot, so the site's checks stay pending and block the next
 // node.
-func TestPowerCycleHasPendingTheChecksOfTheSite(t *testing.T) {
+func TestPowerCycleLeavesTheSitesChecksPending(t *testing.T) {
 	rig.Run(t, rig.SmallestCSM(), func(t *testing.T, f *rig.Fixture) {
 		other := f.SiteWithOtherJournal()
 		f.AddFailingCheck(ncn.NextNode, "ncn-s002")

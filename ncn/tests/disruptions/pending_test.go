@@ -18,7 +18,7 @@ import (
 // Pending actions and checks belong to the node: not to a cordon, a job or a journal (I20).
 
 // A failed action blocks further operations, regardless of who has cordoned the node.
-func TestUnfinishedActionIsPendingByEveryNode(t *testing.T) {
+func TestUnfinishedActionIsPendingOnEveryKindOfNode(t *testing.T) {
 	tests := map[string]struct {
 		node   string
 		before func(*rig.Fixture)
@@ -54,7 +54,7 @@ func TestUnfinishedActionIsPendingByEveryNode(t *testing.T) {
 }
 
 // An operator removes their own cordon during the run. The unverified node must still get no pods.
-func TestFailedCheckOutlastsTheCordonOfSomebodyElse(t *testing.T) {
+func TestUnverifiedNodeGetsNoPodsAfterAnOperatorsUncordon(t *testing.T) {
 	for _, step := range []string{"boot", "untaint", "unlock"} {
 		rig.Subtest(t, step, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 			repair := f.AddFailingCheck(ncn.Return, "worker2")
@@ -116,7 +116,7 @@ func TestBootedActionRunsAgainAfterARestartByHand(t *testing.T) {
 }
 
 // The next job releases a failed node's lock if it has the pending checks, and they pass.
-func TestLockHealsOnceItsChecksPass(t *testing.T) {
+func TestLockIsReleasedOnceItsChecksPass(t *testing.T) {
 	for _, before := range []ncn.CheckStage{ncn.Return, ncn.NextNode} {
 		for node, peer := range rig.PairOfEachRole() {
 			rig.Subtest(t, string(before)+" "+node, rig.LayoutWith(node), func(t *testing.T, f *rig.Fixture) {

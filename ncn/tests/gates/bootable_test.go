@@ -82,7 +82,7 @@ func TestBMCIsCheckedAgainBeforeTheErasing(t *testing.T) {
 	}
 }
 
-func TestCanReturn(t *testing.T) {
+func TestCheckBootable(t *testing.T) {
 	rig.Subtest(t, "a healthy cluster", rig.CSMWithSpares(fakes.CSM12), func(t *testing.T, f *rig.Fixture) {
 		for _, m := range f.Machines() {
 			require.NoError(t, ncn.CheckBootable(t.Context(), f.Site.Host(m.Name())))

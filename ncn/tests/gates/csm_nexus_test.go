@@ -48,7 +48,7 @@ func TestNexusImagesFailAtOnceOnARefusedHostKey(t *testing.T) {
 	})
 }
 
-func TestNexusImagesFailAtOnceOnARefusedLoginBesideAnOutage(t *testing.T) {
+func TestNexusImagesFailAtOnceOnARefusedLoginDuringAnOutage(t *testing.T) {
 	rig.Run(t, rig.CSM(fakes.CSM16), func(t *testing.T, f *rig.Fixture) {
 		failPullsOn(f.Cluster, map[string]lifecycle.Kind{
 			"ncn-w002": lifecycle.Unavailable, "ncn-w003": lifecycle.Unauthenticated,

@@ -277,7 +277,7 @@ func TestUnhealthyNodeStaysCordoned(t *testing.T) {
 }
 
 // The kubelet has stopped, but its Node is still Ready and on the same boot.
-func TestSilentKubeletIsNotBack(t *testing.T) {
+func TestNodeWithAStoppedKubeletIsNotHealthy(t *testing.T) {
 	const node = rig.Worker
 	rig.Run(t, rig.CSM(fakes.CSM16), func(t *testing.T, f *rig.Fixture) {
 		run := rig.StopOpAfter(t, "safe-to-stop", ncn.Maintain, f.Site.Host(node))

@@ -39,7 +39,7 @@ func TestMasterIsNotRebootedWhileAnotherSendsNoHeartbeats(t *testing.T) {
 	}
 }
 
-func TestSilentKubeletDoesNotDelayAMasterIfEtcdCanBeAsked(t *testing.T) {
+func TestStoppedKubeletDoesNotDelayAMasterIfEtcdCanBeQueried(t *testing.T) {
 	rig.Run(t, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		time.Sleep(time.Hour) // so that no node or pod has just started
 		boot := f.Machine("master1").BootID()

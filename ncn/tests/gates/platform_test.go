@@ -17,7 +17,7 @@ import (
 
 // useOwnInstaller gives the site a custom installer, and the node a single disk.
 func useOwnInstaller(n *rig.KubeadmNode) *rig.FlagInstaller {
-	installer := &rig.FlagInstaller{W: n.Cluster}
+	installer := &rig.FlagInstaller{Cluster: n.Cluster}
 	n.Site.Installer = installer
 	n.Machine.ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device { return disks[:1] })
 	return installer

@@ -62,7 +62,7 @@ func TestAdvisedRepairsKeepActionsChecksAndWaivers(t *testing.T) {
 	})
 }
 
-func TestNoAdviceToUncordonANodeThatIsPendingAnAction(t *testing.T) {
+func TestNoAdviceToUncordonANodeWithAPendingAction(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		site := fakes.NewCluster(t, fakes.Layout{Masters: 3, Workers: 3}).Site()
 		fail := func(context.Context, ncn.Task) error { return lifecycle.Internal.Errorf("bad checksum") }

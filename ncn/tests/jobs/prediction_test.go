@@ -105,7 +105,7 @@ func TestPreviewDefersTheNodesWhoseDrainIsBlocked(t *testing.T) {
 	}
 }
 
-func TestBackupOfAllNodesGoesOnPastADeadNode(t *testing.T) {
+func TestBackupOfAllNodesContinuesPastADeadNode(t *testing.T) {
 	for _, op := range []ncn.Op{ncn.OpBackup, ncn.OpValidate} {
 		rig.Subtest(t, string(op), withWorkers(3), func(t *testing.T, f *rig.Fixture) {
 			jobs := f.Jobs()

@@ -65,7 +65,7 @@ func TestVolumeOfTopoLVMSurvivesARebuild(t *testing.T) {
 	})
 }
 
-func TestFinalizerOfADeadNodeIsAskedFor(t *testing.T) {
+func TestFinalizerOfADeadNodeNeedsConsent(t *testing.T) {
 	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		addTopoLVMVolume(t, n)
 		spec := n.PrepareDeadNode()

@@ -28,7 +28,7 @@ func addWriter(n *rig.KubeadmNode, kind, dir string) {
 	time.Sleep(time.Minute) // until the pod is running
 }
 
-func TestHostPathOfAPodIsKeptOrAskedFor(t *testing.T) {
+func TestHostPathOfAPodIsKeptOrNeedsConsent(t *testing.T) {
 	tests := map[string]func(*rig.KubeadmNode){
 		"on the node": func(n *rig.KubeadmNode) { addWriter(n, "StatefulSet", hostDir) },
 		"waiting for a drained node": func(n *rig.KubeadmNode) {
@@ -161,7 +161,7 @@ func TestHostPathThatAppearsBeforeTheDrainIsNotErased(t *testing.T) {
 	})
 }
 
-func TestAcceptedHostPathOutlastsTheDrain(t *testing.T) {
+func TestHostPathStaysAcceptedAfterTheDrain(t *testing.T) {
 	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		addWriter(n, "Deployment", hostDir)
 		n.FailJobAt("backup", n.Spec().WithConsent(rig.ConsentToLosses(n.Node, "volume:"+hostDir)))
@@ -184,7 +184,7 @@ func TestHostPathsWithoutDataNeedNoConsent(t *testing.T) {
 	})
 }
 
-func TestHostPathsThatLookHarmlessAreAskedFor(t *testing.T) {
+func TestHostPathsThatLookHarmlessNeedConsent(t *testing.T) {
 	mirror := kube.Meta{
 		Name: "etcd-events-worker2", Labels: map[string]string{"tier": "control-plane"},
 		Annotations: map[string]string{"kubernetes.io/config.mirror": "x"},

@@ -54,7 +54,7 @@ func TestMissingBackupIsNoProofThatTheNodeHasItsFiles(t *testing.T) {
 
 // If the backup taken before the erase is gone, an older one is restored only if the operator
 // chooses it.
-func TestOlderBackupThanThePermitsIsAChoice(t *testing.T) {
+func TestOlderBackupIsRestoredOnlyIfChosen(t *testing.T) {
 	for name, dies := range map[string]bool{"reachable node": false, "dead node": true} {
 		t.Run(name, func(t *testing.T) {
 			rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
@@ -132,7 +132,7 @@ func TestFileWrittenAfterTheBackupIsKeptOrGivenUp(t *testing.T) {
 	})
 }
 
-func TestACLIsNotErasedUnasked(t *testing.T) {
+func TestACLIsNotErasedWithoutConsent(t *testing.T) {
 	rig.RunOnKubeadmNodes(t, func(t *testing.T, n *rig.KubeadmNode) {
 		acl := &rig.ACLRunner{Runner: n.Site.Exec}
 		n.Site.Exec = acl

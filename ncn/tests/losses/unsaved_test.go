@@ -48,7 +48,7 @@ func TestUpgradeKeepsTheDataOfADaemonSet(t *testing.T) {
 	})
 }
 
-func TestVolumeThatTheNodeExportsByNFSIsNotErasedUnasked(t *testing.T) {
+func TestVolumeExportedByNFSIsNotErasedWithoutConsent(t *testing.T) {
 	sources := map[string]map[string]any{
 		"in-tree driver": {"nfs": map[string]string{"server": "worker2", "path": "/srv/nfs/shop"}},
 		"CSI driver":     {"csi": map[string]string{"driver": "nfs.csi.k8s.io", "volumeHandle": "shop"}},
@@ -213,7 +213,7 @@ func TestDeadNodeIsJudgedByItsLastScanAndTheCurrentSettings(t *testing.T) {
 	})
 }
 
-func TestDeadNodeAsksOnlyUntilItsFilesAreErased(t *testing.T) {
+func TestDeadNodeNeedsConsentOnlyUntilItsFilesAreErased(t *testing.T) {
 	rebuildAfterFailureAt := func(n *rig.KubeadmNode, step string) error {
 		rig.WriteTable(n, n.Machine, databaseDir, "rows")
 		n.FailJobAt(step, n.Spec().WithConsent(rig.ConsentToLosses(n.Node, databaseLoss)))

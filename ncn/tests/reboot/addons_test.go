@@ -211,7 +211,7 @@ func TestSlowDaemonSetIsAwaitedBeforeTheUncordon(t *testing.T) {
 
 // By default, Cilium taints each node whose agent is not ready, and so each dead node. That taint
 // must not make the last live worker look like a pool of its own.
-func TestLastWorkerStaysBesideADeadWorkerThatCiliumHasTainted(t *testing.T) {
+func TestLastWorkerIsDeferredEvenIfCiliumHasTaintedTheDeadOne(t *testing.T) {
 	tests := map[string][]kube.Taint{
 		"no taint":      nil,
 		"default taint": {{Key: "node.cilium.io/agent-not-ready", Effect: "NoSchedule"}},

@@ -253,7 +253,7 @@ func TestJobThatHaltsAfterASoakAdvisesTheUnlock(t *testing.T) {
 	}
 }
 
-func TestUnlockLetsAWaitingJobGoOn(t *testing.T) {
+func TestUnlockLetsAWaitingJobContinue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := newPlainCluster(t, kubeadmWithWorkers(3))
 		cluster.after(20*time.Minute, cluster.Machine("worker1").Reboot)
@@ -502,7 +502,7 @@ func TestRetriedCanaryIsComparedWithItsStateBeforeTheFirstAttempt(t *testing.T) 
 }
 
 // The operator runs the command again, with or without an attempt to correct the update.
-func TestCrashLoopOfAFailedSoakIsNotOldToTheNextJob(t *testing.T) {
+func TestNextJobDoesNotExcuseTheCrashLoopOfAFailedSoak(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := newPlainCluster(t, kubeadmWithWorkers(3))
 		cluster.addAgent()

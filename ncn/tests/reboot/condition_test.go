@@ -44,7 +44,7 @@ func TestRebootOnlyWhereNeeded(t *testing.T) {
 	})
 }
 
-func TestConditionIsAskedAtTheNodesTurn(t *testing.T) {
+func TestConditionIsEvaluatedAtTheNodesTurn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := newPlainCluster(t, fakes.Layout{Masters: 1, Workers: 3})
 		pass := func(context.Context, ncn.Task) error { return nil }
@@ -104,7 +104,7 @@ func TestRebootWithAConditionNeverInstalls(t *testing.T) {
 	})
 }
 
-func TestScriptWithNothingToDoSucceedsBesideACordonedNode(t *testing.T) {
+func TestScriptWithNothingToDoSucceedsWhileANodeIsCordoned(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := newPlainCluster(t, fakes.Layout{Masters: 1, Workers: 3})
 		cluster.site.Actions = []ncn.Action{
@@ -149,7 +149,7 @@ func TestRebootFailsIfItsConditionStillHolds(t *testing.T) {
 }
 
 // A continued job still waits for the workloads that its first run evicted.
-func TestContinuedRebootStillHasPendingItsWorkloads(t *testing.T) {
+func TestContinuedRebootStillWaitsForItsWorkloads(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := newPlainCluster(t, fakes.Layout{Masters: 1, Workers: 3})
 		cluster.k8s.AddWorkload(memkube.Workload{

@@ -37,7 +37,7 @@ func (u unscheduledPods) Pods(ctx context.Context, q kube.PodQuery) (kube.PodLis
 	return list, err
 }
 
-func TestTimerGoesOnBesideAnUnscheduledDatabaseMember(t *testing.T) {
+func TestTimerContinuesWhileADatabaseMemberIsUnscheduled(t *testing.T) {
 	for _, database := range []string{"cray-smd-postgres", "cray-bos-etcd"} {
 		for _, lost := range [][]string{{database + "-2"}, {database + "-1", database + "-2"}} {
 			t.Run(strings.Join(lost, " and "), func(t *testing.T) {

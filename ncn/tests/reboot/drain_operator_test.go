@@ -72,7 +72,7 @@ func TestOperatorLiftsBudget(t *testing.T) {
 }
 
 // Rook keeps a blocking budget for as long as an OSD is down.
-func TestLastingBudgetIsNamed(t *testing.T) {
+func TestDrainErrorNamesTheBlockingBudget(t *testing.T) {
 	rig.Run(t, rig.CSM(fakes.CSM12), func(t *testing.T, f *rig.Fixture) {
 		addBlockingBudget(f.Kubernetes(), "ncn-w001")
 		time.Sleep(time.Minute) // until the pod is running
@@ -84,7 +84,7 @@ func TestLastingBudgetIsNamed(t *testing.T) {
 	})
 }
 
-func TestJobGoesOnBesideABlockedDrain(t *testing.T) {
+func TestJobContinuesWhileADrainIsBlocked(t *testing.T) {
 	tests := map[string]struct {
 		addPod     func(k memkube.Admin, node string)
 		mustFinish []string

@@ -304,7 +304,7 @@ func TestCordonAfterThePlan(t *testing.T) {
 }
 
 // A successful rebuild removes the cordon that a failed one has left.
-func TestCordonOfAFailedRebuildGoesWithTheNext(t *testing.T) {
+func TestNextRebuildRemovesTheCordonOfAFailedOne(t *testing.T) {
 	rig.Run(t, rig.CSM(fakes.CSM12), func(t *testing.T, f *rig.Fixture) {
 		site := f.Site
 		run := func() error {

@@ -88,7 +88,7 @@ func (u withoutEtcdUnit) Run(ctx context.Context, n lifecycle.Node, cmd lifecycl
 	return out, err
 }
 
-func TestAbsentEvidenceIsNoHealthyControlPlane(t *testing.T) {
+func TestControlPlaneIsNotHealthyWithoutEvidence(t *testing.T) {
 	tests := map[string]struct {
 		isExternal   bool
 		wantErr      error

@@ -111,7 +111,7 @@ func (c plainCluster) moveTenantPod(to string) {
 	}
 }
 
-func TestTimerGoesOnOnlyIfTheWorkloadFailsWithoutTheUpdate(t *testing.T) {
+func TestTimerContinuesOnlyIfTheWorkloadFailsWithoutTheUpdate(t *testing.T) {
 	tests := map[string]struct {
 		failsOn   string // after the reboot of worker2, which follows that of worker1
 		then      func(plainCluster)

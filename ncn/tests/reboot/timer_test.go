@@ -138,7 +138,7 @@ func TestTimerIsBlockedWhileItsJobIsPaused(t *testing.T) {
 	})
 }
 
-func TestTimerGoesOnAfterACancellation(t *testing.T) {
+func TestTimerContinuesAfterACancellation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := newTimedCluster(t)
 		time.AfterFunc(time.Minute, func() { _ = cluster.jobs.Cancel(t.Context(), cluster.lastJob().ID, "storm") })
@@ -182,7 +182,7 @@ func TestTimerKeepsABadBootAtOneNode(t *testing.T) {
 	})
 }
 
-func TestTimerGoesOnOnceAnEvictedPodHasStarted(t *testing.T) {
+func TestTimerContinuesOnceAnEvictedPodHasStarted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := newTimedCluster(t)
 		cluster.k8s.AddWorkload(memkube.Workload{
@@ -408,7 +408,7 @@ func (c *timedCluster) addPodOf(kind string) kube.Pod {
 }
 
 // Several of these cases are rows of the table in docs/guides/migrate-from-kured.md.
-func TestTimerBesideOrdinaryTrouble(t *testing.T) {
+func TestTimerToleratesCommonClusterFaults(t *testing.T) {
 	tests := map[string]struct {
 		deferred string // the node that has to wait, if any
 		trouble  func(*timedCluster)

@@ -200,7 +200,7 @@ func (s killScenario) setUpSite(t *testing.T, cluster *fakes.Cluster) (*ncn.Site
 		site.PollInterval = 20 * time.Second
 	}
 	if s.hasBuildFlag {
-		site.Installer = &rig.FlagInstaller{W: cluster}
+		site.Installer = &rig.FlagInstaller{Cluster: cluster}
 	}
 	if !s.hasDatabase {
 		return site, nil

@@ -84,7 +84,7 @@ func TestWipeStopsAtAHeldDisk(t *testing.T) {
 
 // If a disk is opened while another is being erased, the rebuild fails and lists the erased disks.
 // The node stays cordoned, disarmed and running, so that it does not boot its incomplete system.
-func TestRebuildStopsWhereADiskIsTaken(t *testing.T) {
+func TestRebuildStopsAtADiskThatBecomesBusy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 2, Erase: time.Minute})
 		addTwoDisks(cluster)

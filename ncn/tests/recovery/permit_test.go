@@ -429,7 +429,7 @@ func TestDeadStorageNodeWithoutSystemDisksIsNotBooted(t *testing.T) {
 
 // The resumed run records the wipe a month late. That does not count as a recent check of the
 // disks.
-func TestResumedRecordOfAWipeIsNoSightOfTheDisks(t *testing.T) {
+func TestRecordingAWipeOnResumeDoesNotCountAsListingTheDisks(t *testing.T) {
 	rig.RunOnNode(t, fakes.CSM12, "ncn-s002", func(t *testing.T, n *rig.NodeFixture) {
 		id := n.KillJobAfter("wipe", rig.RebuildSpec(n.Name))
 		n.LosePower()
@@ -583,7 +583,7 @@ func TestResumedRebootDoesNotBootAStorageNodeThatWasOffForLong(t *testing.T) {
 	})
 }
 
-func TestResumedRunChangesNoNodeThatItCannotAsk(t *testing.T) {
+func TestResumedRunChangesNoNodeThatItCannotInspect(t *testing.T) {
 	t.Run("installed by hand, one lost probe", func(t *testing.T) {
 		rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
 			id := n.KillJobAfter("bmc-check", rig.RebuildSpec(n.Name))

@@ -155,12 +155,12 @@ func TestConsentForADeadKubeadmNodeExpires(t *testing.T) {
 	}
 }
 
-func TestConsentForADeadKubeadmNodeOutlastsAKill(t *testing.T) {
+func TestConsentForADeadKubeadmNodeSurvivesAKill(t *testing.T) {
 	installers := map[string]func(*rig.KubeadmNode) ncn.Spec{
 		"netboot": (*rig.KubeadmNode).PrepareDeadNode,
 		"build flag": func(n *rig.KubeadmNode) ncn.Spec {
 			n.PrepareDeadNode()
-			n.Site.Installer = &rig.FlagInstaller{W: n.Cluster} // might erase any disk
+			n.Site.Installer = &rig.FlagInstaller{Cluster: n.Cluster} // might erase any disk
 			return n.Spec().
 				WithConsent(rig.ConsentToLosses(n.Node, "disk:unknown")).
 				WithConsent(rig.ConsentToUnreachable(n.Node))

@@ -20,7 +20,7 @@ func TestUpgradeWithoutAnImageErasesNothing(t *testing.T) {
 	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		forWorkers := ncn.Spec{WorkerImage: &ncn.ImageRef{Path: "debian", Version: "13"}}
 
-		for _, installer := range []ncn.Installer{n.Site.Installer, &rig.FlagInstaller{W: n.Cluster}} {
+		for _, installer := range []ncn.Installer{n.Site.Installer, &rig.FlagInstaller{Cluster: n.Cluster}} {
 			n.Site.Installer = installer
 			require.ErrorIs(t, ncn.Upgrade(t.Context(), n.Site, []string{n.Node}), lifecycle.Invalid)
 			err := ncn.Upgrade(t.Context(), n.Site, []string{n.Node, "master1"}, forWorkers)
