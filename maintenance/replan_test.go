@@ -8,22 +8,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/internal/test/rig"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/ncn"
 )
-
-// failStep makes every call of a built-in step fail with Denied, until repair is called.
-func (c *testCluster) failStep(step string) (repair func()) {
-	c.OnCall(func(call fakes.Call) error {
-		if call.By.Step == step {
-			return lifecycle.Denied.Errorf("refused")
-		}
-		return nil
-	}, nil)
-	return func() { c.OnCall(nil, nil) }
-}
 
 func TestContinuedSessionRepeatsNoActionAndNoRebuild(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -44,7 +32,7 @@ func TestContinuedSessionRepeatsNoActionAndNoRebuild(t *testing.T) {
 		}
 
 		// The first attempt fails after the wipe, and the second in the Booted action.
-		repair := cluster.failStep("power-off")
+		repair := rig.FailStep(cluster.Cluster, "power-off", lifecycle.Denied)
 		require.ErrorIs(t, jobs.Run(t.Context(), session, job.WithID("s")), lifecycle.Denied)
 		repair()
 		require.ErrorContains(t, continueSession(), "broken")
@@ -72,7 +60,7 @@ func TestContinueIsTheSameForEveryKindOfJob(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					cluster := newTestCluster(t, nineNodes())
 					jobs := newJobs(cluster.Site())
-					repair := cluster.failStep(failsAt)
+					repair := rig.FailStep(cluster.Cluster, failsAt, lifecycle.Denied)
 					require.ErrorContains(t, jobs.Run(t.Context(), request, job.WithID("j")), failsAt)
 
 					repair()

@@ -240,7 +240,7 @@ func TestStepsThatAContinuedJobRepeats(t *testing.T) {
 			if tt.failsAt == "" {
 				p.setFailing("last")
 			} else {
-				repair = p.failStep(tt.failsAt)
+				repair = rig.FailStep(p.Cluster, tt.failsAt, lifecycle.Denied)
 			}
 
 			require.Error(t, p.runJob(newSpec(ncn.OpReboot, worker)))
@@ -288,13 +288,13 @@ func TestBootedActionRunsOnceAfterEachBootOfAJob(t *testing.T) {
 				p := newProgram(f)
 				p.addAction("mount", ncn.Booted).Do = newWork(p)
 				p.handleScript("action.mount", exitOK)
-				p.failStep("check-validate")
+				rig.FailStep(p.Cluster, "check-validate", lifecycle.Denied)
 
 				rig.RequireFailedCheck(t, p.runJob(newSpec(ncn.OpReboot, worker)), "validate")
 				require.Len(t, p.takeRecorded(), 1)
 
 				p.crash(worker)
-				repair := p.failStep(failsAt)
+				repair := rig.FailStep(p.Cluster, failsAt, lifecycle.Denied)
 				require.ErrorContains(t, p.continueJob(), failsAt)
 
 				repair()

@@ -187,17 +187,6 @@ func (p *program) executeUntil(event lifecycle.EventType, step string) {
 	require.Equal(p.T, lifecycle.StateOpen, lifecycle.StateOf(err), "%v", err)
 }
 
-// failStep makes every call of a built-in step fail with Denied, until repair is called.
-func (p *program) failStep(id string) (repair func()) {
-	p.OnCall(func(c fakes.Call) error {
-		if c.By.Step == id {
-			return lifecycle.Denied.Errorf("injected")
-		}
-		return nil
-	}, nil)
-	return func() { p.OnCall(nil, nil) }
-}
-
 func (p *program) isOn(name string) bool {
 	state, err := p.Power().State(p.T.Context(), power.BMC{Host: p.Machine(name).BMC()})
 	return err == nil && state == power.On

@@ -321,7 +321,7 @@ func TestScriptBeforeDisruptionRunsAgainForAnotherDisruption(t *testing.T) {
 		p := newProgram(f)
 		p.addAction("save", ncn.BeforeDisruption).Do = ncn.Script{Run: "save"}
 		p.handleScript("action.save", exitOK)
-		repair := p.failStep("drain")
+		repair := rig.FailStep(p.Cluster, "drain", lifecycle.Denied)
 		require.ErrorIs(t, p.runJob(newSpec(ncn.OpReboot, worker)), lifecycle.Denied)
 
 		repair()
