@@ -42,13 +42,14 @@ func (m *Machine) BreakInstaller(fault InstallerFault) {
 	m.kubeadm.installerFault = fault
 }
 
-// networkLatency is odd, so that requests do not coincide with the polls of a run in a bubble,
-// where the order would be random.
+// networkLatency is not a round number, so that requests never coincide with a run's polls. Under
+// testing/synctest, simultaneous timers fire in random order.
 const networkLatency = 1013 * time.Microsecond
 
-// requestBootServer sends a request without the cluster's lock, and calls then with the lock,
-// unless the boot has ended. An empty body means GET. The status 0 means no response.
-func (m *Machine) requestBootServer(address, body string, then func(status int, reply string)) {
+// requestBootServer sends an asynchronous request: a POST, or a GET if body is empty. It calls
+// onReply with the cluster's lock held, and with status 0 if there was no response. If the current
+// boot ends first, onReply is not called.
+func (m *Machine) requestBootServer(address, body string, onReply func(status int, reply string)) {
 	boot := m.boots
 	isSameBoot := func() bool {
 		m.cluster.clock.RunDueTimers()
@@ -58,9 +59,9 @@ func (m *Machine) requestBootServer(address, body string, then func(status int, 
 	time.AfterFunc(networkLatency, func() {
 		m.cluster.mu.Lock()
 		server := m.cluster.kubeadm.server
-		isDue := isSameBoot()
+		shouldSend := isSameBoot()
 		m.cluster.mu.Unlock()
-		if !isDue {
+		if !shouldSend {
 			return
 		}
 
@@ -69,7 +70,7 @@ func (m *Machine) requestBootServer(address, body string, then func(status int, 
 		m.cluster.mu.Lock()
 		defer m.cluster.mu.Unlock()
 		if isSameBoot() {
-			then(status, reply)
+			onReply(status, reply)
 		}
 	})
 }
@@ -90,8 +91,14 @@ func (m *Machine) callHandler(server http.Handler, address, body string) (status
 	request.RequestURI = request.URL.RequestURI()
 
 	response := &httpResponse{header: http.Header{}}
+
+	// A handler that calls t.Fatal never returns, so only a deferred function can detect it.
 	hasReturned := false
-	defer func() { m.cluster.hooks.hasServerExited.CompareAndSwap(false, !hasReturned) }()
+	defer func() {
+		if !hasReturned {
+			m.cluster.hooks.hasServerExited.Store(true)
+		}
+	}()
 	server.ServeHTTP(response, request)
 	hasReturned = true
 	return cmp.Or(response.status, http.StatusOK), response.String()
@@ -121,7 +128,7 @@ func (m *Machine) bootFromNetwork(giveUp func()) {
 		return
 	}
 	script := ipxeScript{machine: m, giveUp: giveUp, settings: map[string]string{}}
-	script.chain(bootServerURL + "/boot/ipxe") // as DHCP names it
+	script.chain(bootServerURL + "/boot/ipxe") // the boot file that DHCP advertises
 }
 
 // ipxeScript interprets the commands set, chain, kernel, initrd, boot and exit. As in iPXE, a
@@ -149,10 +156,10 @@ func (s *ipxeScript) resolve(address string) string {
 	return ""
 }
 
-func (s *ipxeScript) download(address string, then func(text string)) {
+func (s *ipxeScript) download(address string, onReply func(text string)) {
 	s.machine.requestBootServer(s.resolve(address), "", func(status int, text string) {
 		if status == http.StatusOK {
-			then(text)
+			onReply(text)
 		} else {
 			s.giveUp()
 		}
@@ -165,18 +172,19 @@ func (s *ipxeScript) run(lines []string) {
 			line = strings.ReplaceAll(line, "${"+name+"}", value)
 		}
 
-		words := append(strings.Fields(line), "", "")
-		switch words[0] {
+		words := append(strings.Fields(line), "", "") // pad short lines
+		command, operand, rest := words[0], words[1], strings.Join(words[2:], " ")
+		switch command {
 		case "set":
-			s.settings[words[1]] = strings.TrimSpace(strings.Join(words[2:], " "))
+			s.settings[operand] = strings.TrimSpace(rest)
 		case "chain":
-			s.chain(words[1])
+			s.chain(operand)
 			return
 		case "kernel", "initrd":
-			if words[0] == "kernel" {
-				s.params = strings.Join(words[2:], " ")
+			if command == "kernel" {
+				s.params = rest
 			}
-			s.download(words[1], func(string) { s.run(lines[i+1:]) })
+			s.download(operand, func(string) { s.run(lines[i+1:]) })
 			return
 		case "boot":
 			s.machine.scheduleInThisBoot(s.machine.cluster.layout.Boot/4, func() { s.machine.startGuard(s.params) })
@@ -189,8 +197,8 @@ func (s *ipxeScript) run(lines []string) {
 	s.giveUp()
 }
 
-// guard.sh repeats a request every 3 s, forever. So that a test can let months pass, the simulated
-// guard slows down after some time, until a run calls the installer.
+// guard.sh retries a request every 3 s, forever. That would be too slow in tests that simulate
+// months, so the simulated guard backs off exponentially until [Cluster.wakeGuards] is called.
 const (
 	guardRetryInterval  = 3 * time.Second
 	guardSlowsDownAfter = 5 * time.Minute
@@ -202,7 +210,7 @@ type guard struct {
 	fault       InstallerFault
 	server      string
 	credentials string // the first lines of each request
-	mirror      int    // the number of disks on which the install template mirrors the root, or 0
+	mirrorDisks int    // number of disks in the root mirror; 0 without a mirror
 }
 
 func (m *Machine) startGuard(params string) {
@@ -235,9 +243,9 @@ func (g *guard) readTemplate(address string) {
 		return
 	}
 	g.request(address, "", func(_ bool, text string) {
-		g.mirror = len(mirrorMember.FindAllString(mirrorLayout.FindString(text), -1))
+		g.mirrorDisks = len(mirrorMember.FindAllString(mirrorLayout.FindString(text), -1))
 		if setting := mirrorSetting.FindStringSubmatch(text); setting != nil {
-			g.mirror, _ = strconv.Atoi(setting[1])
+			g.mirrorDisks, _ = strconv.Atoi(setting[1])
 		}
 		g.askForDisks()
 	})
@@ -249,26 +257,27 @@ func (m *Machine) takeInstallerFault() InstallerFault {
 	return fault
 }
 
-func (g *guard) post(path, body string, then func(isAccepted bool, reply string)) {
-	g.request(g.server+path, g.credentials+body, then)
+func (g *guard) post(path, body string, onReply func(isAccepted bool, reply string)) {
+	g.request(g.server+path, g.credentials+body, onReply)
 }
 
-// request repeats a request until the server decides.
-func (g *guard) request(address, body string, then func(isAccepted bool, reply string)) {
+// request retries a request until the server accepts or rejects it.
+func (g *guard) request(address, body string, onReply func(isAccepted bool, reply string)) {
 	m := g.machine
 	began := m.cluster.clock.Now()
-	decisions := []int{http.StatusOK, http.StatusBadRequest, http.StatusForbidden, http.StatusConflict}
+	finalStatuses := []int{http.StatusOK, http.StatusBadRequest, http.StatusForbidden, http.StatusConflict}
 
 	var send func()
 	send = func() {
 		m.requestBootServer(address, body, func(status int, reply string) {
 			waited := m.cluster.clock.Now().Sub(began)
 			switch {
-			case slices.Contains(decisions, status):
-				then(status == http.StatusOK, reply)
+			case slices.Contains(finalStatuses, status):
+				onReply(status == http.StatusOK, reply)
 			case waited < guardSlowsDownAfter:
 				m.scheduleInThisBoot(m.cluster.clock.ScaleByPace(guardRetryInterval), send)
 			default:
+				// Retry after the backoff or when woken, whichever comes first.
 				sendOnce := sync.OnceFunc(send)
 				boot := m.boots
 				m.scheduleInThisBoot(waited, sendOnce)
@@ -325,7 +334,12 @@ func (g *guard) install(reply string) {
 		key, value, _ := strings.Cut(strings.TrimSuffix(line, "\n"), " ")
 		values[key] = append(values[key], value)
 	}
-	first := func(key string) string { return append(values[key], "")[0] }
+	first := func(key string) string {
+		if len(values[key]) == 0 {
+			return ""
+		}
+		return values[key][0]
+	}
 
 	var disks []*blockdev.Device
 	for _, name := range values["erase"] {
@@ -338,7 +352,7 @@ func (g *guard) install(reply string) {
 
 	m.checkInstallerMayErase(disks, admittedInstaller)
 	m.eraseForInstallation(disks)
-	if g.mirror > len(disks) {
+	if g.mirrorDisks > len(disks) {
 		g.halt("the task partition has failed")
 		return
 	}
@@ -347,10 +361,11 @@ func (g *guard) install(reply string) {
 	m.scheduleInThisBoot(m.cluster.layout.Boot, func() {
 		switch g.fault {
 		case InstallerHangsAfterBegin:
+			// The installer never reports back.
 		case InstallerFails:
 			g.halt("the task extrbase has failed")
 		default:
-			m.installKubeadmSystem(disks[:max(1, g.mirror)], image, values["authorized-key"])
+			m.installKubeadmSystem(disks[:max(1, g.mirrorDisks)], image, values["authorized-key"])
 			m.putFile(ncn.StampFile, first("order")+"\n"+image.Path+"\n"+image.Version+"\n", 0o644)
 			g.post("/boot/done", "hostkey "+m.cachedPublicHostKey()+"\n", func(bool, string) { m.powerOn() })
 		}
@@ -363,7 +378,7 @@ func (g *guard) halt(reason string) {
 }
 
 // installWithoutGuard simulates an installer that simply takes the first disk. At its end,
-// it clears the build flag, as a host of Foreman does by fetching /unattended/built.
+// it clears the build flag, as a Foreman host does by fetching /unattended/built.
 func (m *Machine) installWithoutGuard() {
 	image := m.kubeadm.buildFlag
 	fault := m.takeInstallerFault()

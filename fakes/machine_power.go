@@ -9,8 +9,8 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// Power returns the BMCs of the cluster as one [power.Controller]. A BMC is found by its name, or
-// else by its host.
+// Power returns the BMCs of the cluster as one [power.Controller]. A BMC is found by its host, or
+// else by its name.
 func (c *Cluster) Power() power.Controller { return hardwarePower{powerController{c}} }
 
 type powerController struct{ cluster *Cluster }
@@ -20,8 +20,8 @@ func (c *Cluster) machineOfBMC(bmc power.BMC) (*Machine, string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	for _, at := range []string{bmc.Host, bmc.Name} {
-		if m := c.byBMC[at]; m != nil {
+	for _, key := range []string{bmc.Host, bmc.Name} {
+		if m := c.byBMC[key]; m != nil {
 			return m, m.node.Name
 		}
 	}
@@ -89,6 +89,32 @@ func (c powerController) Do(ctx context.Context, bmc power.BMC, action power.Act
 	})
 }
 
+func (c powerController) BootOverride(ctx context.Context, bmc power.BMC) (power.Boot, error) {
+	var boot power.Boot
+	err := c.withMachine(ctx, bmc, Call{Op: PowerBoot}, func(m *Machine, _ *Call) error {
+		boot = m.boot
+		return nil
+	})
+	return boot, err
+}
+
+func (c powerController) SetBoot(ctx context.Context, bmc power.BMC, boot power.Boot) error {
+	switch boot.Device {
+	case power.DeviceNone, power.PXE, power.Disk, "cdrom", "bios-setup":
+	default:
+		return lifecycle.Wrap(lifecycle.Invalid.Errorf("there is no boot device %q", boot.Device), bmc.Name)
+	}
+
+	call := Call{Op: PowerSetBoot, Writes: true, Detail: fmt.Sprint(boot)}
+	return c.withMachine(ctx, bmc, call, func(m *Machine, _ *Call) error {
+		m.boot = boot
+		return nil
+	})
+}
+
+// CheckWritePermitted permits every write. For locks, see [power.Guard].
+func (powerController) CheckWritePermitted(context.Context, power.BMC) error { return nil }
+
 // Reboot simulates "systemctl reboot": the call returns at once (systemctl(1)), and the system goes
 // down after [Layout.PowerDelay]. The power stays on.
 func (m *Machine) Reboot() {
@@ -147,9 +173,9 @@ func (m *Machine) IgnoreShutdown() {
 	m.ignoresShutdown = true
 }
 
-// shutdownDelays is the time from the end of sshd to the power-off, in units of Layout.PowerDelay.
+// shutdownDelayFactor times Layout.PowerDelay is the time between sshd stopping and the power-off.
 // systemd may take up to 90 s for each unit (DefaultTimeoutStopSec).
-const shutdownDelays = 5
+const shutdownDelayFactor = 5
 
 // powerCycleOffTime is the time that a chassis stays off in a power cycle (IPMI v2.0, section 28.3:
 // at least a second).
@@ -165,7 +191,7 @@ func (m *Machine) applyPowerAction(action power.Action) {
 	case power.ActionSoftOff:
 		if m.power == power.On && !m.ignoresShutdown {
 			m.stopOS()
-			m.scheduleInThisBoot(shutdownDelays*m.cluster.layout.PowerDelay, m.losePower)
+			m.scheduleInThisBoot(shutdownDelayFactor*m.cluster.layout.PowerDelay, m.losePower)
 		}
 	case power.ActionOn:
 		if m.power == power.Off {
@@ -182,29 +208,3 @@ func (m *Machine) applyPowerAction(action power.Action) {
 		}
 	}
 }
-
-func (c powerController) BootOverride(ctx context.Context, bmc power.BMC) (power.Boot, error) {
-	var boot power.Boot
-	err := c.withMachine(ctx, bmc, Call{Op: PowerBoot}, func(m *Machine, _ *Call) error {
-		boot = m.boot
-		return nil
-	})
-	return boot, err
-}
-
-func (c powerController) SetBoot(ctx context.Context, bmc power.BMC, boot power.Boot) error {
-	switch boot.Device {
-	case power.DeviceNone, power.PXE, power.Disk, "cdrom", "bios-setup":
-	default:
-		return lifecycle.Wrap(lifecycle.Invalid.Errorf("there is no boot device %q", boot.Device), bmc.Name)
-	}
-
-	call := Call{Op: PowerSetBoot, Writes: true, Detail: fmt.Sprint(boot)}
-	return c.withMachine(ctx, bmc, call, func(m *Machine, _ *Call) error {
-		m.boot = boot
-		return nil
-	})
-}
-
-// CheckWritePermitted permits every write. For locks, see [power.Guard].
-func (powerController) CheckWritePermitted(context.Context, power.BMC) error { return nil }

@@ -207,8 +207,9 @@ func TestDirReleaseWhileAppending(t *testing.T) {
 	j, lease := beginTestRun(t, journal.OSFS(), t.TempDir())
 
 	var wg sync.WaitGroup
-	first := make(chan struct{}, 8)
-	for range cap(first) {
+	const writers = 8
+	appendedOnce := make(chan struct{}, writers)
+	for range writers {
 		wg.Go(func() {
 			for n := 0; ; n++ {
 				if err := j.Append(t.Context(), lease, newIntentRecord("x")); err != nil {
@@ -216,13 +217,13 @@ func TestDirReleaseWhileAppending(t *testing.T) {
 					return
 				}
 				if n == 0 {
-					first <- struct{}{}
+					appendedOnce <- struct{}{}
 				}
 			}
 		})
 	}
 
-	<-first
+	<-appendedOnce
 	require.NoError(t, j.Release(t.Context(), lease))
 	before := len(recordedSteps(t, j))
 	wg.Wait()
@@ -296,7 +297,7 @@ func TestDirAcquireFails(t *testing.T) {
 		require.NoError(t, j.Append(t.Context(), lease, newIntentRecord("x")))
 		require.NoError(t, j.Release(t.Context(), lease))
 		if !fired {
-			require.Greater(t, n, 10, "the faults reached few calls")
+			require.Greater(t, n, 10, "too few file operations were tested")
 			return
 		}
 	}
@@ -318,13 +319,17 @@ func TestDirReadOnly(t *testing.T) {
 	require.NoError(t, err)
 	require.Empty(t, reqs)
 
+	// Writes to a read-only file system fail with Unavailable.
 	_, err = j.Acquire(t.Context(), "ncn-w002", "r2", owner)
 	require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err), "%v", err)
 	require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(j.Signal(t.Context(), "r1", journal.Request{})))
 
+	// Writes without permission fail with Denied.
 	disk.faults = faultConfig{readOnly: syscall.EACCES}
 	_, err = j.Acquire(t.Context(), "ncn-w002", "r2", owner)
 	require.Equal(t, lifecycle.Denied, lifecycle.KindOf(err), "%v", err)
+
+	// The lease was acquired through another Dir, so this one rejects it.
 	require.ErrorIs(t, j.Append(t.Context(), lease, newIntentRecord("x")), lifecycle.Conflict)
 }
 
@@ -353,7 +358,8 @@ func TestDirSuperseded(t *testing.T) {
 	require.Empty(t, readTestFile(t, dir, "runs/r2.jsonl"))
 }
 
-// Append and Acquire refuse after the directory was removed or replaced (I14).
+// Append and Acquire refuse after the directory was removed or replaced, because changes could no
+// longer be recorded durably (the audit invariant in docs/reference/fakes.md).
 func TestDirReplaced(t *testing.T) {
 	tests := map[string]func(dir string) error{
 		"directory moved away":               func(string) error { return nil },
@@ -381,9 +387,10 @@ func TestDirReplaced(t *testing.T) {
 			for _, run := range []string{"r1", "r2"} {
 				_, err = j.Acquire(t.Context(), host, run, owner)
 				require.Equal(t, lifecycle.Precondition, lifecycle.KindOf(err),
-					"a run must not begin once more: %v", err)
+					"the run must not start over: %v", err)
 			}
 
+			// Once the original directory is back, the run can resume.
 			require.NoError(t, os.RemoveAll(dir))
 			require.NoError(t, os.Rename(dir+".old", dir))
 			lease, err = j.Acquire(t.Context(), host, "r1", owner)
@@ -438,7 +445,7 @@ func TestDirPruneFails(t *testing.T) {
 		case !fired:
 			require.NoError(t, err)
 		case isSyncAfterRemoval, strings.Contains(failedPath, "/index/"):
-		// The cleanup after a removal may fail silently: it leaves a stale index entry.
+			// The cleanup after a removal may fail silently: it leaves a stale index entry.
 		default:
 			require.Error(t, err, "call %d at %s", call, failedPath)
 		}
@@ -460,7 +467,7 @@ func TestDirPruneFails(t *testing.T) {
 		require.Len(t, requestFiles, 1, "call %d", call)
 
 		if !fired {
-			require.Greater(t, call, 10, "the faults reached few calls")
+			require.Greater(t, call, 10, "too few file operations were tested")
 			return
 		}
 	}
@@ -500,11 +507,13 @@ func TestDirKilledProcess(t *testing.T) {
 	stdout, err := child.StdoutPipe()
 	require.NoError(t, err)
 	require.NoError(t, child.Start())
+
 	out := bufio.NewReader(stdout)
 	line, err := out.ReadString('\n')
 	require.NoError(t, err)
 	require.Equal(t, "holding epoch 1\n", line)
 
+	// While the child is alive, it holds the lock.
 	j := journal.NewDir(dir)
 	_, err = j.Acquire(ctx, host, "r1", owner)
 	var held *lifecycle.LockedError

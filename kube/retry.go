@@ -67,6 +67,11 @@ func isAuthOrInvalidError(err error) bool {
 	return false
 }
 
+// isRetryableWrite reports whether a write failed temporarily or lost its response.
+func isRetryableWrite(kind lifecycle.Kind) bool {
+	return kind == lifecycle.Unknown || kind.Temporary()
+}
+
 // retryDelay returns the delay after the given number of attempts: at most 5 polling intervals.
 func (o options) retryDelay(tries int) time.Duration {
 	return time.Duration(min(max(tries, 1), 5)) * o.poll
@@ -86,10 +91,10 @@ func contextEndedError(ctx context.Context, last error) error {
 	return lifecycle.KindOf(ctx.Err()).Errorf("%w; last error from the API server: %w", ctx.Err(), last)
 }
 
-// patchNodeWithRetry reads the node, calls f to build a patch, and applies it. It starts over after
-// a Conflict or a lost response. f returns nil if no change is needed.
+// patchNodeWithRetry reads the node and applies the patch that buildPatch returns, if any. It
+// starts over after a Conflict, a lost response or a temporary failure.
 func patchNodeWithRetry(
-	ctx context.Context, api Nodes, node string, o options, f func(Node) (*NodePatch, error),
+	ctx context.Context, api Nodes, node string, o options, buildPatch func(Node) (*NodePatch, error),
 ) (Node, error) {
 	defer lifecycle.NotifyWaitEnded(ctx, waitForServer)
 	conflicts := 0
@@ -99,7 +104,7 @@ func patchNodeWithRetry(
 		if err != nil {
 			return n, err
 		}
-		p, err := f(n)
+		p, err := buildPatch(n)
 		if err != nil {
 			return n, err
 		}
@@ -115,7 +120,7 @@ func patchNodeWithRetry(
 		case kind == lifecycle.Conflict && conflicts < maxConflicts:
 			conflicts++
 			continue
-		case ctx.Err() == nil && kind != lifecycle.Unknown && !kind.Temporary():
+		case ctx.Err() == nil && !isRetryableWrite(kind):
 			return n, err
 		}
 
@@ -141,7 +146,7 @@ func retryChange(ctx context.Context, o options, change func() error) error {
 			return nil
 		case kind == lifecycle.Conflict && tries < maxConflicts:
 			// A different object now has this name, which the next read will detect.
-		case ctx.Err() == nil && kind != lifecycle.Unknown && !kind.Temporary():
+		case ctx.Err() == nil && !isRetryableWrite(kind):
 			return err
 		}
 

@@ -34,7 +34,10 @@ func (c *content) listCached(ctx context.Context, dir string) ([]string, error) 
 	}
 
 	names, err := c.lists.getOrFetch(ctx, dir)
-	return slices.Clone(names), err
+	if err != nil {
+		return nil, err
+	}
+	return slices.Clone(names), nil
 }
 
 func (c *content) listObjects(ctx context.Context, dir string, _ []string) ([]string, error) {
@@ -79,7 +82,7 @@ func (c *content) listObjects(ctx context.Context, dir string, _ []string) ([]st
 		maxListedFiles)
 }
 
-// unescapeListedKey returns the original key for a key in a listing.
+// unescapeListedKey returns the original key for a key in a listing, or "" if it is malformed.
 func unescapeListedKey(key *string, encoding types.EncodingType) string {
 	text := aws.ToString(key)
 	if encoding != types.EncodingTypeUrl {

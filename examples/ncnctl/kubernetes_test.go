@@ -25,43 +25,47 @@ func TestPodWithoutAControllerIsEvictedWithinBudgets(t *testing.T) {
 		o.Kubernetes().AddPod(kube.Pod{Meta: kube.Meta{Name: "lone"}, Node: "ncn-w001"})
 		const maintain = "maintain ncn-w001 --action p --confirm ncn-w001 "
 
+		// The unmanaged pod blocks the drain, and the error suggests a flag to evict it.
 		_, stderr := o.expectNoChange(exitRefused, maintain)
 		require.Contains(o.t, stderr, "namespace default")
-		advice := regexp.MustCompile(`--drain-\S+`).FindString(stderr) + " default"
+		suggestedFlag := regexp.MustCompile(`--drain-\S+`).FindString(stderr) + " default"
 		o.expectNoChange(exitRefused, maintain+"--drain-delete default=x")
 
+		// That flag must not bypass a PodDisruptionBudget in the same namespace.
 		o.addWebPods(1, kube.PodDisruptionBudget{MaxUnavailable: "0"})
 		before := o.Kubernetes().Pods()
 		web := before[slices.IndexFunc(before, func(p kube.Pod) bool { return p.Labels["app"] == "web" })]
 
-		_, stderr = o.expect(exitFailed, maintain+advice)
+		_, stderr = o.expect(exitFailed, maintain+suggestedFlag)
 
 		require.NotContains(o.t, stderr, "--drain-delete")
 		hasPod := func(name string) bool {
 			return slices.ContainsFunc(o.Kubernetes().Pods(), func(p kube.Pod) bool { return p.Name == name })
 		}
-		require.False(o.t, hasPod("lone"))
-		require.True(o.t, hasPod(web.Name))
+		require.False(o.t, hasPod("lone"), "the unmanaged pod is evicted")
+		require.True(o.t, hasPod(web.Name), "the budget protects the web pod")
 	})
 }
 
 func TestMaintainIsRefusedBeforeAnyChange(t *testing.T) {
 	onPlainCluster(t, fakes.Layout{Masters: 2, Workers: 1}, func(o operator) {
+		// With two masters, etcd would lose its quorum if either went down.
 		_, stderr := o.expectNoChange(exitRefused, "maintain --all --role master --action p --confirm lab:2")
 		require.Contains(o.t, stderr, "datastore: external")
 
+		// If the worker is selected too, the job runs and defers the masters.
 		stdout, stderr := o.expect(exitDeferred, "maintain --all --action p --confirm lab:3")
 		require.Contains(o.t, stdout, "2 deferred, 1 done")
 		require.Contains(o.t, stderr, "datastore: external")
 		for _, call := range o.Calls() {
-			require.NotContains(o.t, call.By.Target, "ncn-m")
+			require.NotContains(o.t, call.By.Target, "ncn-m", "no master is changed")
 		}
 	})
 }
 
 func TestDryRunFailsIfNoNodeCouldStart(t *testing.T) {
 	onPlainCluster(t, fakes.Layout{Masters: 3, Workers: 3}, func(o operator) {
-		o.Kubernetes().Cordon("ncn-w003", "ops")
+		o.Kubernetes().Cordon("ncn-w003", "ops") // uses up the default --max-unavailable
 		const maintain = "maintain --all --role master --action p "
 
 		stdout, stderr := o.expect(exitRefused, maintain+"--dry-run")
@@ -81,16 +85,18 @@ func TestOnlyNodeIsOfferedARebootWithoutADrain(t *testing.T) {
 		require.Contains(o.t, stdout, "no other node can run the evicted pods")
 
 		_, stderr := o.expectNoChange(exitRefused, "reboot ncn-w001 --confirm ncn-w001")
-		o.expectNoChange(exitRefused, "reboot ncn-w001 --confirm ncn-w001 --no-drain --drain-skip x")
-		next := parseFailure(o.t, stderr).next[0]
+		suggested := parseFailure(o.t, stderr).next[0]
 
-		// The suggested command omits the drain flags, which conflict with --no-drain.
+		// Drain flags conflict with --no-drain.
+		o.expectNoChange(exitRefused, "reboot ncn-w001 --confirm ncn-w001 --no-drain --drain-skip x")
+
+		// The suggested command therefore omits them.
 		_, stderr = o.expectNoChange(exitRefused,
 			"reboot --drain-keep-empty-dir ncn-w001 --drain-grace-period 5 --drain-skip=x --confirm ncn-w001")
-		require.Equal(o.t, next, parseFailure(o.t, stderr).next[0])
+		require.Equal(o.t, suggested, parseFailure(o.t, stderr).next[0])
 
-		o.expectNoChange(exitRefused, next) // not confirmed
-		o.expectConfirmed(exitOK, next)
+		o.expectNoChange(exitRefused, suggested) // not confirmed
+		o.expectConfirmed(exitOK, suggested)
 		require.Equal(o.t, []string{"ncn-w001"}, o.listRebooted())
 	})
 }
@@ -118,8 +124,11 @@ func TestSelectorSelectsNodes(t *testing.T) {
 	onPlainCluster(t, fakes.Layout{Masters: 1, Workers: 3}, func(o operator) {
 		o.Kubernetes().ChangeNode("ncn-w002", func(n *kube.Node) { n.Labels["pool"] = "gpu" })
 
+		// An empty value, as from an unset shell variable, must not select every node.
 		o.expectNoChange(exitRefused, "reboot --selector= --confirm lab:4")
 		o.expectNoChange(exitRefused, "reboot --all --if= --confirm lab:4")
+
+		// --all and a selector are mutually exclusive.
 		o.expectNoChange(exitUsage, "reboot --all -l pool=gpu --confirm lab:4")
 
 		o.expect(exitOK, "reboot -l pool=gpu --confirm ncn-w002")

@@ -18,9 +18,11 @@ func TestRestartedLabHasNoPartiallyRebuiltNodes(t *testing.T) {
 	requireExit(t, first, exitOK, "step", "backup", "worker1")
 	require.NoError(t, first.Close())
 
+	// Restart the lab in the directory that the first lab left behind.
 	second, err := lab.Start(t.Context(), lab.Config{Dir: filepath.Dir(first.SiteFile()), Kubeadm: true})
 	require.NoError(t, err)
 	defer second.Close()
+	output := requireExit(t, second, exitOK, "nodes", "worker1")
 
-	require.NotContains(t, requireExit(t, second, exitOK, "nodes", "worker1"), "awaiting-restore")
+	require.NotContains(t, output, "awaiting-restore")
 }

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -46,7 +45,7 @@ func runExpectingExitCode() {
 
 type (
 	labKey     struct{}
-	releaseKey struct{} // of a *func(), which ends a hold
+	releaseKey struct{} // the value is a *func() that "hold" sets and "release" calls
 )
 
 func TestScripts(t *testing.T) {
@@ -67,6 +66,7 @@ func TestSlowScripts(t *testing.T) {
 // runScripts runs each script in the directory of its own lab, where it finds site.yaml. A file
 // named "speed" in a script sets the lab's speed. BSS records boot script fetches in whole seconds,
 // so at the default speed of 1000, a script must not boot the same node twice.
+// A file named "nodes" sets the numbers of masters, workers and storage nodes, such as "1 4 1".
 func runScripts(t *testing.T, files []string) {
 	require.NotEmpty(t, files)
 	testscript.Run(t, testscript.Params{
@@ -190,7 +190,7 @@ func injectFault(ts *testscript.TestScript, _ bool, args []string) {
 }
 
 func parseFault(ts *testscript.TestScript, text string) (f lab.Fault) {
-	dec := json.NewDecoder(bytes.NewReader([]byte(text)))
+	dec := json.NewDecoder(strings.NewReader(text))
 	dec.DisallowUnknownFields()
 	ts.Check(dec.Decode(&f))
 	return f
@@ -217,21 +217,25 @@ func holdRuns(ts *testscript.TestScript, _ bool, _ []string) {
 	}, nil)
 }
 
+// releaseRuns implements "release": it unblocks the runs that "hold" has blocked.
 func releaseRuns(ts *testscript.TestScript, _ bool, _ []string) {
 	labOf(ts).Cluster().OnCall(nil, nil)
-	(*ts.Value(releaseKey{}).(*func()))()
+	release := *ts.Value(releaseKey{}).(*func())
+	release()
 }
 
 // fetchURL implements "fetch FILE PATH STATUS TO". It waits until FILE contains a server's URL,
 // requests PATH, checks the status, and saves the body as TO. With @NAME, the path is read from a
 // file.
 func fetchURL(ts *testscript.TestScript, _ bool, args []string) {
-	base, err := os.ReadFile(ts.MkAbs(args[0]))
+	urlFile, pathArg, wantStatus, outFile := args[0], args[1], args[2], args[3]
+
+	base, err := os.ReadFile(ts.MkAbs(urlFile))
 	for end := time.Now().Add(waitTimeout); err != nil && time.Now().Before(end); time.Sleep(2 * time.Millisecond) {
-		base, err = os.ReadFile(ts.MkAbs(args[0]))
+		base, err = os.ReadFile(ts.MkAbs(urlFile))
 	}
 	ts.Check(err)
-	path := args[1]
+	path := pathArg
 	if file, ok := strings.CutPrefix(path, "@"); ok {
 		path = ts.ReadFile(file)
 	}
@@ -246,20 +250,21 @@ func fetchURL(ts *testscript.TestScript, _ bool, args []string) {
 
 	body, err := io.ReadAll(resp.Body)
 	ts.Check(err)
-	ts.Check(os.WriteFile(ts.MkAbs(args[3]), body, 0o600))
-	if strconv.Itoa(resp.StatusCode) != args[2] {
-		ts.Fatalf("%s: %s, want %s:\n%s", args[1], resp.Status, args[2], body)
+	ts.Check(os.WriteFile(ts.MkAbs(outFile), body, 0o600))
+	if strconv.Itoa(resp.StatusCode) != wantStatus {
+		ts.Fatalf("%s: %s, want %s:\n%s", pathArg, resp.Status, wantStatus, body)
 	}
 }
 
 // callControlAPI implements "control METHOD PATH JSON": a request to the lab's control endpoint.
 func callControlAPI(ts *testscript.TestScript, _ bool, args []string) {
+	method, path, body := args[0], args[1], args[2]
+
 	s, err := site.Load(labOf(ts).SiteFile())
 	ts.Check(err)
 	defer s.Close()
 
-	req, err := http.NewRequestWithContext(context.Background(), args[0], s.File.Gateway+args[1],
-		strings.NewReader(args[2]))
+	req, err := http.NewRequestWithContext(context.Background(), method, s.File.Gateway+path, strings.NewReader(body))
 	ts.Check(err)
 	resp, err := http.DefaultClient.Do(req)
 	ts.Check(err)
@@ -292,8 +297,10 @@ func stripCrayServices(ts *testscript.TestScript, _ bool, args []string) {
 // downloadNodeFiles implements "download NODE DIR TO": it copies the files below a directory of a
 // node.
 func downloadNodeFiles(ts *testscript.TestScript, _ bool, args []string) {
-	m := labOf(ts).Cluster().Machine(args[0])
-	ts.Check(copyNodeFiles(m, args[1], ts.MkAbs(args[2])))
+	node, dir, localDir := args[0], args[1], args[2]
+
+	m := labOf(ts).Cluster().Machine(node)
+	ts.Check(copyNodeFiles(m, dir, ts.MkAbs(localDir)))
 }
 
 func copyNodeFiles(m *fakes.Machine, dir, localDir string) error {
@@ -313,25 +320,28 @@ func copyNodeFiles(m *fakes.Machine, dir, localDir string) error {
 	return nil
 }
 
-// checkLabUnchanged checks that nothing in the lab was changed.
+// checkLabUnchanged implements "untouched": the lab must not have recorded any write.
 func checkLabUnchanged(ts *testscript.TestScript, _ bool, _ []string) {
-	for _, c := range labOf(ts).Cluster().Calls() {
+	if writes := labOf(ts).Cluster().Calls(); len(writes) > 0 {
+		c := writes[0]
 		ts.Fatalf("%s %s on %s: %s", c.Op, c.Name, c.Host, c.Detail)
 	}
 }
 
 // checkNodeState implements "node NAME GENERATION armed|disarmed": the node must be in that state.
 func checkNodeState(ts *testscript.TestScript, _ bool, args []string) {
+	name, generation, armedState := args[0], args[1], args[2]
+
 	for _, n := range labOf(ts).Nodes() {
-		if n.Name != args[0] {
+		if n.Name != name {
 			continue
 		}
-		if want := args[1] + " " + args[2]; formatNodeState(n) != want {
+		if want := generation + " " + armedState; formatNodeState(n) != want {
 			ts.Fatalf("%s is %s, want %s", n.Name, formatNodeState(n), want)
 		}
 		return
 	}
-	ts.Fatalf("there is no node %s", args[0])
+	ts.Fatalf("there is no node %s", name)
 }
 
 func formatNodeState(n lab.Node) string {

@@ -21,34 +21,38 @@ import (
 // rollout may modify it.
 type coordinator struct {
 	engine.Config
-	hostProgress    []rollout.HostProgress // buffer reused by progress
-	rollout         *Rollout
-	lease           journal.Lease
-	rules           *decider
-	state           State
-	index           map[string]int
-	open            []int // hosts that have started but are not running in this process
-	handledRequests int   // number of requests that were handled
-	isConfirmed     bool  // Confirm has passed
-	oldRequests     int   // number of requests before the last retry, which no longer cancel the rollout
+	rollout   *Rollout
+	lease     journal.Lease
+	submitter string // actor of the rollout's first record
 
-	observerMu sync.Mutex // one event at a time
+	rules       *decider
+	state       State
+	index       map[string]int // position in state.Hosts, by host name
+	turn        turn           // the turn of the host that would start next
+	disruptions disruptionReads
+	unexplained nameList // the hosts with BlameUnknown since the last success
+
+	isConfirmed  bool                   // the Confirm hook has passed
+	healthAt     time.Time              // time of the last Health call
+	hostProgress []rollout.HostProgress // buffer reused by progress
+
+	requests        *requestReader
+	handledRequests int
+	oldRequests     int // number of requests before the last retry; these cannot cancel the rollout
+
+	running  map[int]*hostRun
+	open     []int         // hosts that have started but are not running in this process
+	failures map[int]error // errors of the hosts that failed in this process
+	results  chan hostResult
+
+	stopCause    error           // why the rollout stopped; nil while it runs
+	stopHosts    chan struct{}   // closed to interrupt the hosts at their next safe point
+	windDownWake <-chan struct{} // WindDown, or nil once it has woken the coordinator
+
+	observerMu sync.Mutex // serializes events
 	observers  *guard.Observers[lifecycle.Event]
-	announced  map[int]bool // the hosts that the observers have seen begin, and not end
-
-	requests     *requestReader
-	running      map[int]*hostRun
-	failures     map[int]error // errors of the hosts that failed in this process
-	results      chan hostResult
-	stopHosts    chan struct{}    // closed: the runs of hosts stop at their next safe point, and stay open
-	windDownWake <-chan struct{}  // WindDown, or nil once it has woken the coordinator
-	stopCause    error            // why the rollout stopped; nil while it runs
-	blockers     *engine.Blockers // the waits of the rollout itself
-	unexplained  nameList         // the hosts with BlameUnknown since the last success
-	healthAt     time.Time        // time of the last Health call
-	submitter    string
-	turn         turn // the turn of the host that would start next
-	disruptions  disruptionReads
+	announced  map[int]bool     // hosts with a start event but no end event yet
+	blockers   *engine.Blockers // what the rollout itself is waiting for
 }
 
 func (r *Rollout) newCoordinator(opts []lifecycle.Option) *coordinator {
@@ -98,15 +102,7 @@ func (c *coordinator) executeRollout(ctx context.Context) error {
 		err = releaseErr
 	}
 
-	end := lifecycle.Event{
-		Type: lifecycle.EventJobEnd, State: state, Detail: c.formatSummary(),
-		Duration:  lifecycle.Duration(c.Now().Sub(start)),
-		ErrorKind: lifecycle.KindOf(err),
-	}
-	if err != nil {
-		end.Detail = err.Error()
-	}
-	c.emitEvent(end)
+	c.emitJobEnd(start, state, err)
 
 	if err == nil {
 		err = cmp.Or(c.observers.FirstPanic(), guard.Exited(ctx))
@@ -120,8 +116,20 @@ func (c *coordinator) executeRollout(ctx context.Context) error {
 	}
 }
 
-// runHosts runs the hosts to their ends and returns the rollout's final state unless it was
-// stopped.
+func (c *coordinator) emitJobEnd(start time.Time, state lifecycle.State, err error) {
+	end := lifecycle.Event{
+		Type: lifecycle.EventJobEnd, State: state, Detail: c.formatSummary(),
+		Duration:  lifecycle.Duration(c.Now().Sub(start)),
+		ErrorKind: lifecycle.KindOf(err),
+	}
+	if err != nil {
+		end.Detail = err.Error()
+	}
+	c.emitEvent(end)
+}
+
+// runHosts runs the remaining hosts and returns the rollout's final state. If the rollout is
+// stopped first, it returns [lifecycle.StateOpen] and the cause.
 func (c *coordinator) runHosts(ctx context.Context) (lifecycle.State, error) {
 	c.blockers = c.newBlockers(ctx, "")
 	defer c.blockers.Close()

@@ -29,17 +29,21 @@ func (s *keyStore) SetHostKeys(_ context.Context, node lifecycle.Node, keys []st
 	return nil
 }
 
+// When one Runner stores the host key of a reinstalled node, all Runners use it.
 func TestSharedKeys(t *testing.T) {
 	old, installed, revoked := keyFromSeed(t, "old"), rsaKey(t), keyFromSeed(t, "revoked")
-	before := (&testServer{hostKeys: []ssh.Signer{old}, session: echoSession}).listenOnLoopback(t)
-	after := (&testServer{
+	oldSystem := (&testServer{hostKeys: []ssh.Signer{old}, session: echoSession}).listenOnLoopback(t)
+	newSystem := (&testServer{
 		hostKeys: []ssh.Signer{keyFromSeed(t, "other type"), installed}, session: echoSession,
 	}).listenOnLoopback(t)
+
 	file := filepath.Join(t.TempDir(), "known_hosts")
-	require.NoError(t, os.WriteFile(file,
-		[]byte("ncn-w001 "+authorizedKeyLine(old)+"@revoked * "+authorizedKeyLine(revoked)), 0o400))
+	knownHosts := "ncn-w001 " + authorizedKeyLine(old) + "@revoked * " + authorizedKeyLine(revoked)
+	require.NoError(t, os.WriteFile(file, []byte(knownHosts), 0o400))
+
+	// Each call uses a new Runner, so keys can only be passed on through the store.
 	store := &keyStore{keys: map[string][]string{}}
-	newController := func() *sshrun.Runner {
+	newRunner := func() *sshrun.Runner {
 		r := sshrun.New(sshrun.Config{
 			Signers: []ssh.Signer{keyFromSeed(t, "us")}, KnownHosts: file, SharedKeys: store, Timeout: hangGuard,
 		})
@@ -47,22 +51,28 @@ func TestSharedKeys(t *testing.T) {
 		return r
 	}
 	logIn := func(s *testServer) error {
-		_, err := newController().Run(contextWithDeadline(t), s.asNode(), newCommand("true"))
+		_, err := newRunner().Run(contextWithDeadline(t), s.asNode(), newCommand("true"))
 		return err
 	}
+	storeKey := func(key ssh.Signer) error {
+		return newRunner().SetHostKeys(t.Context(), newSystem.asNode(), []string{authorizedKeyLine(key)})
+	}
 
-	require.NoError(t, logIn(before))
-	require.ErrorIs(t, logIn(after), lifecycle.Denied)
+	// While the store is empty, known_hosts applies.
+	require.NoError(t, logIn(oldSystem))
+	require.ErrorIs(t, logIn(newSystem), lifecycle.Denied)
 
-	require.ErrorIs(t, newController().SetHostKeys(t.Context(), after.asNode(), []string{authorizedKeyLine(revoked)}),
-		lifecycle.Denied)
-	require.NoError(t, newController().SetHostKeys(t.Context(), after.asNode(),
-		[]string{authorizedKeyLine(installed)}))
-	require.NoError(t, logIn(after))
-	require.ErrorIs(t, logIn(before), lifecycle.Denied, "the key in the file no longer counts")
+	// A revoked key cannot be stored.
+	require.ErrorIs(t, storeKey(revoked), lifecycle.Denied)
 
+	// A stored key overrides known_hosts.
+	require.NoError(t, storeKey(installed))
+	require.NoError(t, logIn(newSystem))
+	require.ErrorIs(t, logIn(oldSystem), lifecycle.Denied, "the key in the file no longer counts")
+
+	// During a store outage, there is no fallback to known_hosts.
 	store.err = lifecycle.Unavailable.Errorf("%w", &journal.OutageError{Err: errors.New("no quorum")})
-	err := logIn(before)
+	err := logIn(oldSystem)
 	require.ErrorAs(t, err, new(*journal.OutageError))
 	require.NotErrorIs(t, err, lifecycle.Unavailable, "the node is not down")
 }

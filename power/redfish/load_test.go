@@ -25,7 +25,7 @@ import (
 	"github.com/ncnkit/lifecycle/power/redfish"
 )
 
-// fleet is many BMCs, over both transports.
+// fleet is a set of simulated BMCs that serve both Redfish and IPMI.
 type fleet struct {
 	redfish    []*redfishserver.Server
 	viaRedfish []power.BMC
@@ -72,17 +72,17 @@ func readAllStates(ctx context.Context, ctl power.Controller, all []power.BMC) e
 	return errors.Join(errs...)
 }
 
-// countConnections returns the number of open connections, and of the BMCs that have had several at
-// once.
-func (f *fleet) countConnections() (now, crowded int) {
+// countConnections returns the number of open connections, and the number of BMCs that have ever
+// had concurrent connections.
+func (f *fleet) countConnections() (totalOpen, bmcsWithConcurrent int) {
 	for _, s := range f.redfish {
 		open, peak := s.ConnectionCounts()
-		now += open
+		totalOpen += open
 		if peak > 1 {
-			crowded++
+			bmcsWithConcurrent++
 		}
 	}
-	return now, crowded
+	return totalOpen, bmcsWithConcurrent
 }
 
 // Reading the state of 200 BMCs uses one socket for each, and Close leaves none.
@@ -101,17 +101,17 @@ func TestPollingManyBMCsLeaksNoSockets(t *testing.T) {
 		defer ctl.Close()
 		for range 5 {
 			require.NoError(t, readAllStates(t.Context(), ctl, f.viaRedfish))
-			now, crowded := f.countConnections()
-			require.LessOrEqual(t, now, n+strays)
-			require.LessOrEqual(t, crowded, strays)
+			totalOpen, bmcsWithConcurrent := f.countConnections()
+			require.LessOrEqual(t, totalOpen, n+strays)
+			require.LessOrEqual(t, bmcsWithConcurrent, strays)
 		}
 		require.LessOrEqual(t, countOpenFiles(t), before+2*n+strays, "this process has both ends")
 		require.NoError(t, ctl.Close())
 	})
 
 	require.Eventually(t, func() bool {
-		now, _ := f.countConnections()
-		return now == 0
+		totalOpen, _ := f.countConnections()
+		return totalOpen == 0
 	}, time.Minute, 10*time.Millisecond)
 	require.Eventually(t, func() bool { return countOpenFiles(t) <= before }, time.Minute, 10*time.Millisecond)
 }
@@ -179,6 +179,7 @@ func TestOperationsAreSerializedPerBMC(t *testing.T) {
 		}()
 		<-entered
 
+		// A second operation times out while waiting for the first.
 		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 		defer cancel()
 		start := time.Now()
@@ -187,6 +188,7 @@ func TestOperationsAreSerializedPerBMC(t *testing.T) {
 		require.ErrorContains(t, err, "another operation on this BMC")
 		require.Equal(t, 50*time.Millisecond, time.Since(start))
 
+		// Close also waits for the first operation.
 		closed := make(chan error, 1)
 		go func() { closed <- f.ctl.Close() }()
 		synctest.Wait()
@@ -196,6 +198,7 @@ func TestOperationsAreSerializedPerBMC(t *testing.T) {
 		require.NoError(t, <-first)
 		require.NoError(t, <-closed)
 
+		// After Close, operations are rejected.
 		_, err = f.ctl.State(t.Context(), f.bmc)
 		require.ErrorIs(t, err, lifecycle.Invalid)
 		require.ErrorContains(t, err, "is closed")
@@ -218,7 +221,10 @@ func TestCanceledCallReturnsAtOnce(t *testing.T) {
 	tests := []struct {
 		hangs powertest.Op
 		want  lifecycle.Kind
-	}{{powertest.Do, lifecycle.Unknown}, {powertest.State, lifecycle.Canceled}}
+	}{
+		{hangs: powertest.Do, want: lifecycle.Unknown},
+		{hangs: powertest.State, want: lifecycle.Canceled}, // the command has not been sent yet
+	}
 	for _, tt := range tests {
 		runInBubble(t, string(tt.hangs), func(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
@@ -315,7 +321,7 @@ func TestRoundTripper(t *testing.T) {
 
 // No password is sent to a BMC with an untrusted certificate.
 func TestUntrustedCertificateGetsNoPassword(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	runInBubble(t, "untrusted certificate", func(t *testing.T) {
 		withoutRoots := func(c *redfish.Config) { c.Roots = nil }
 		f := newBMCFixture(t, &powertest.Machine{}, redfishserver.Personality{}, withoutRoots)
 
@@ -326,9 +332,12 @@ func TestUntrustedCertificateGetsNoPassword(t *testing.T) {
 		require.Empty(t, f.requestsWithMethod("GET", "POST"))
 	})
 
-	// After a refused connection, nothing was sent.
-	ctl := redfish.New(redfish.Config{Credentials: &countingCredentials{}})
-	defer ctl.Close()
-	err := ctl.Do(t.Context(), power.BMC{Name: bmcName, Host: "127.0.0.1:1"}, power.ActionOn)
-	require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err), "%v", err)
+	t.Run("refused connection", func(t *testing.T) {
+		ctl := redfish.New(redfish.Config{Credentials: &countingCredentials{}})
+		defer ctl.Close()
+
+		err := ctl.Do(t.Context(), power.BMC{Name: bmcName, Host: "127.0.0.1:1"}, power.ActionOn)
+
+		require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err), "nothing was sent: %v", err)
+	})
 }

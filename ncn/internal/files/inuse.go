@@ -41,21 +41,23 @@ func (b Backup) copyFiles(ctx context.Context, paths []string, w io.Writer) (abs
 	return report.absent, inUse, nil
 }
 
-// readDirsInUse returns the saved directories that host services or pods are using. It returns none
-// unless the backup is scheduled, so that the last backup before an erasure tolerates no change.
+// readDirsInUse returns the saved directories that host services or pods are using. Only scheduled
+// backups tolerate changes in them. For other backups, such as the last one before a wipe, it
+// returns nil.
 func (b Backup) readDirsInUse(ctx context.Context) ([]string, error) {
 	if !b.IsScheduled || len(b.Record.Paths) == 0 {
 		return nil, nil
 	}
+
 	dirs, err := b.readServiceDirs(ctx)
 	if err != nil {
 		return nil, err
 	}
-	ofPods, err := b.ReadPodDirs(ctx)
+	podDirs, err := b.ReadPodDirs(ctx)
 	if err != nil {
 		return nil, err
 	}
-	for _, dir := range ofPods {
+	for _, dir := range podDirs {
 		dirs = append(dirs, intersect(dir, b.extraPaths())...)
 	}
 	return dirs, nil
@@ -74,18 +76,23 @@ func (b Backup) ReadRecordedUse(ctx context.Context, source string) ([]string, e
 	if isMissingOrDamaged(err) {
 		return nil, nil
 	}
-	return slices.DeleteFunc(m.InUse, b.isOnKeptDisk), err
+	if err != nil {
+		return nil, err
+	}
+	return slices.DeleteFunc(m.InUse, b.isOnKeptDisk), nil
 }
 
-// FindConsistent returns the first of the backups that covers the absolute directories, and during
-// which no directory was in use, or "". It is only advice, so it skips unreadable backups.
+// FindConsistent returns the prefix of the first backup that covers dirs (absolute paths) and was
+// taken while no directory was in use. It returns "" if there is none. The result is only a
+// suggestion, so unreadable backups are skipped.
 func (b Backup) FindConsistent(ctx context.Context, prefixes, dirs []string) string {
 	for _, prefix := range prefixes {
 		m, err := backup.LoadManifest(ctx, b.Store, prefix, b.Options...)
 		if err != nil {
 			continue
 		}
-		b.Record = recordOf(m)
+
+		b.Record = recordOf(m) // b is a copy, so the caller keeps its record
 		isIncomplete := m.Partial || slices.ContainsFunc(dirs, func(dir string) bool { return !b.Covers(dir) })
 		if len(m.InUse) == 0 && !isIncomplete {
 			return prefix
