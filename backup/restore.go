@@ -88,7 +88,7 @@ func sendTar(ctx context.Context, store Store, prefix string, m Manifest, o opti
 }
 
 // pickRestoreError returns the cause of a failed restore: the error of sending the files, or that
-// of sink.
+// of the sink.
 func pickRestoreError(sendErr, sinkErr error) error {
 	switch {
 	case sendErr == nil:

@@ -129,8 +129,8 @@ func toTemplateNode(n *Node) *render.Node {
 	}
 }
 
-// runIgnitionCompiler compiles b to an Ignition config. Contents that are known to be valid are not
-// parsed again, because parsing takes a millisecond.
+// runIgnitionCompiler compiles body to an Ignition config. Contents that are known to be valid are
+// not parsed again, because parsing takes a millisecond.
 func (s *Server) runIgnitionCompiler(name string, body *cachedBody) (*cachedBody, error) {
 	id := sha256.Sum256(append(body.digest[:len(body.digest):len(body.digest)], path.Ext(name)...))
 	if s.validDigests.contains(id) {

@@ -67,7 +67,7 @@ var csmScripts = []string{
 	controlPlaneScript,
 }
 
-// runCSMScript simulates csm-script.sh.
+// runCSMScript simulates release-script.sh.
 func (m *Machine) runCSMScript(places []string, stderr io.Writer) error {
 	for _, script := range places {
 		if _, err := m.statFile(script); err == nil {

@@ -12,7 +12,7 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// SecretCredentials need only permission to get their own Secrets, which the ClusterRole does not
+// NewSecretCredentials needs only permission to get its own Secrets, which the ClusterRole does not
 // grant. A rotated password takes effect at once.
 func TestSecretCredentials(t *testing.T) {
 	for _, r := range append(rolePermissions(t, clusterWideRole), rolePermissions(t, postgresRole)...) {

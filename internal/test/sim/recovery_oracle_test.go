@@ -193,7 +193,7 @@ func (m *nodeModel) isBeingErased() bool {
 		m.readNodeFile(wipedMark) != ""
 }
 
-const wipedMark = "/var/lib/lifecycle/wiped" // left by wipe.sh
+const wipedMark = "/var/lib/lifecycle/wiped" // left by wipe-start.sh
 
 // checkNothingDestroyed requires the newest text of each file to be on the node or in a backup.
 // After an unavoidable loss, the newest saved text takes its place.

@@ -1,2 +1,2 @@
-# The kubelet would restart a frozen member after two to three minutes, in the middle of the scene.
+# The kubelet would restart a frozen member after two to three minutes, during the scenario.
 - {op: remove, path: /spec/containers/0/livenessProbe}
