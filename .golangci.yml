@@ -60,7 +60,7 @@ linters:
             - github.com/klauspost/compress/zstd # the format of a backup, not a transport
             - go.yaml.in/yaml/v3 # the format of a static pod
         no-testing:
-          files: ["!**/*_test.go", "!**/internal/test/sim/*.go", "!**/internal/test/rig/*.go", "!**/internal/test/level/*.go"]
+          files: ["!**/*_test.go", "!**/internal/test/sim/*.go", "!**/internal/test/rig/*.go", "!**/internal/test/level/*.go", "!**/internal/test/errtest/*.go"]
           deny:
             - pkg: testing
               desc: non-test code must not link the testing package

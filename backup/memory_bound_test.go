@@ -78,7 +78,7 @@ func TestCreateGiB(t *testing.T) {
 	})
 
 	require.NoError(t, err)
-	require.EqualValues(t, size, m.Entries[0].Size)
+	require.Equal(t, size, m.Entries[0].Size)
 	require.Equal(t, store.n, m.ArchiveBytes)
 	require.Greater(t, store.n, size/32, "the random sixteenth of the data cannot be compressed")
 	mib := store.peak.peakMiB(t)

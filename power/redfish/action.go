@@ -170,7 +170,7 @@ func (s *session) pollTask(ctx context.Context, path string) (isPending bool, er
 	isBusy := reply.status == http.StatusServiceUnavailable
 	switch {
 	case err != nil:
-		return false, nil
+		return false, nil //nolint:nilerr // the monitor is optional
 	case reply.status == http.StatusNotFound, reply.status == http.StatusGone, reply.status == http.StatusForbidden:
 		return false, nil
 	case reply.status > 299 && !isBusy:

@@ -11,8 +11,8 @@ import (
 
 // RequireKind stops the test unless both errors.Is and [lifecycle.KindOf] find the kind in err.
 // On its own, errors.Is would also accept an error of another kind whose cause has this kind.
-func RequireKind(t testing.TB, kind lifecycle.Kind, err error) {
-	t.Helper()
-	require.ErrorIs(t, err, kind)
-	require.Equal(t, kind, lifecycle.KindOf(err), "%v", err)
+func RequireKind(tb testing.TB, kind lifecycle.Kind, err error) {
+	tb.Helper()
+	require.ErrorIs(tb, err, kind)
+	require.Equal(tb, kind, lifecycle.KindOf(err), "%v", err)
 }

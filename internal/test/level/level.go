@@ -24,20 +24,20 @@ func IsFull() bool {
 }
 
 // SkipIfQuick skips a slow test at the quick level. The reason says what makes it slow.
-func SkipIfQuick(t testing.TB, reason string) {
-	t.Helper()
+func SkipIfQuick(tb testing.TB, reason string) {
+	tb.Helper()
 	if IsQuick() {
-		t.Skip("needs the normal level: " + reason)
+		tb.Skip("needs the normal level: " + reason)
 	}
 }
 
 // SkipUnlessFull skips a test that takes minutes, except at the full level. The test also runs at
 // the normal level if -run selects it, so that "go test -run NAME" works for every test.
-func SkipUnlessFull(t testing.TB, reason string) {
-	t.Helper()
+func SkipUnlessFull(tb testing.TB, reason string) {
+	tb.Helper()
 	isRequested := !IsQuick() && flag.Lookup("test.run").Value.String() != ""
 	if !IsFull() && !isRequested {
-		t.Skip("needs the full level: " + reason)
+		tb.Skip("needs the full level: " + reason)
 	}
 }
 
@@ -75,13 +75,13 @@ func SampleEvery[T any](n int, rows []T) []T {
 
 // SampleNamed returns the named rows at the quick level, and all rows at the other levels. An
 // unknown name fails the test, so that renaming a row cannot leave the sample empty.
-func SampleNamed[T any](t testing.TB, rows map[string]T, names ...string) map[string]T {
-	t.Helper()
+func SampleNamed[T any](tb testing.TB, rows map[string]T, names ...string) map[string]T {
+	tb.Helper()
 	sample := map[string]T{}
 	for _, name := range names {
 		row, ok := rows[name]
 		if !ok {
-			t.Fatalf("the table has no row named %q", name)
+			tb.Fatalf("the table has no row named %q", name)
 		}
 		sample[name] = row
 	}

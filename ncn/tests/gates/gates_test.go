@@ -28,7 +28,6 @@ const (
 )
 
 func TestRebootJobDrainsBeforeItCutsPower(t *testing.T) {
-	const node = rig.Worker
 	rig.Run(t, rig.CSM(fakes.CSM16), func(t *testing.T, f *rig.Fixture) {
 		f.OnCall(func(c fakes.Call) error {
 			for _, p := range f.Kubernetes().Pods() {
@@ -70,7 +69,6 @@ func TestRebootMovesPostgresLeadersFirst(t *testing.T) {
 }
 
 func TestRebootJobRespectsDisruptionBudgets(t *testing.T) {
-	const node = rig.Worker
 	rig.Run(t, rig.CSM(fakes.CSM16), func(t *testing.T, f *rig.Fixture) {
 		running := func() (n int) {
 			for _, p := range f.Kubernetes().Pods() {
