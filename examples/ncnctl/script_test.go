@@ -56,7 +56,7 @@ func TestScripts(t *testing.T) {
 }
 
 func TestSlowScripts(t *testing.T) {
-	level.SkipIfQuick(t, "waits for nodes in real time")
+	level.SkipUnlessFull(t, "waits for nodes in real time")
 
 	files, err := filepath.Glob("testdata/script/slow/*.txtar")
 	require.NoError(t, err)
