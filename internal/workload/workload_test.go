@@ -93,6 +93,10 @@ func TestWorkIsBackOnlyWithItsPods(t *testing.T) {
 			before: "StatefulSet/db@a StatefulSet/db@dead", after: "StatefulSet/db@a",
 			owner: "db", ownerJSON: two, isBack: true,
 		},
+		"a node that is down for maintenance does not count as dead": {
+			before: "StatefulSet/db@a StatefulSet/db@dead", after: "StatefulSet/db@a",
+			owner: "db", ownerJSON: two, cordoned: "dead",
+		},
 		"a dead node excuses only its own pod": {
 			before: "StatefulSet/db@a StatefulSet/db@dead", after: "StatefulSet/db@!", owner: "db", ownerJSON: two,
 		},
