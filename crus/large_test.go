@@ -26,12 +26,16 @@ import (
 func TestTenThousandNodes(t *testing.T) {
 	level.SkipUnlessFull(t, "simulates a large cluster")
 
+	// The peak is about 200 MiB, and varies by 20 MiB with the timing of the garbage collector.
+	// More than half of it is the history in journal.Memory.
+	const limitMiB uint64 = 256
+
 	for _, order := range []crus.Order{crus.OrderSteps, crus.OrderAsFree} {
 		t.Run(string(order), func(t *testing.T) {
 			const noJobs = 0
 			peakMiB := upgradeTenThousandNodes(t, order, noJobs)
 
-			require.Less(t, peakMiB, uint64(200))
+			require.Less(t, peakMiB, limitMiB)
 		})
 	}
 }
