@@ -17,7 +17,8 @@ dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
 "${GO:-go}" build -o "$dir" $root/examples/ncnctl
 
+# The longest test, TestReinstall, takes about 55 minutes on 2 cores without KVM.
 isolate='setpriv --pdeathsig KILL unshare --net --pid --mount-proc --kill-child'
-"${GO:-go}" test -count=1 -vet=off -timeout 60m -v -run "$pattern" \
+"${GO:-go}" test -count=1 -vet=off -timeout 90m -v -run "$pattern" \
   -exec "$isolate env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin TMPDIR=$dir" \
   . -images "$images" -extra-images "$extra_images" -ncnctl "$dir/ncnctl" | bash $root/.ci/report
