@@ -4,6 +4,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 	"testing"
 
@@ -31,6 +32,8 @@ func TestArchiveHasWhatTheGuidesNeed(t *testing.T) {
 		git checkout --quiet .
 		MAKEFLAGS= make release PLATFORMS=` + runtime.GOOS + "/" + runtime.GOARCH)
 	docs := strings.Fields(u.run("find docs -type f"))
+	imageRecipe := strings.Fields(u.run(`recipe=internal/test/clustertest
+		find $recipe/{reinstall,common,guest}.sh $recipe/{kernel-parameters,containerd.toml,reinstall-etc} -type f`))
 
 	u.dir = filepath.Join(u.dir, "dist")
 	require.ElementsMatch(t, []string{name + ".tar.gz", "SHA256SUMS"}, strings.Fields(u.run("ls")))
@@ -38,16 +41,15 @@ func TestArchiveHasWhatTheGuidesNeed(t *testing.T) {
 	u.run("tar -xzf " + name + ".tar.gz")
 
 	u.dir = filepath.Join(u.dir, name)
-	want := append([]string{
+	want := slices.Concat(docs, imageRecipe, []string{
 		"ncnctl", "lab", "lifecycle-server",
 		"README.md", "CHANGELOG.md", "SECURITY.md", "CONTRIBUTING.md", "LICENSE", "THIRD_PARTY_LICENSES",
 		"deploy/ncnctl-nightly.service", "deploy/ncnctl-nightly.timer", "deploy/lifecycle.service",
 		"deploy/clusterrole.yaml", "deploy/kubernetes.yaml", "deploy/Containerfile",
-		"ncn/internal/unsaved/disposable.txt", "internal/test/clustertest/reinstall.sh",
-		"internal/test/clustertest/common.sh", "internal/test/clustertest/guest.sh",
+		"ncn/internal/unsaved/disposable.txt",
 		"examples/reboot/main.go", "examples/repair/main.go", "examples/upgrade/main.go",
 		"examples/reboot/main_test.go", "examples/repair/main_test.go", "examples/upgrade/main_test.go",
-	}, docs...)
+	})
 	require.ElementsMatch(t, want, strings.Fields(u.run("find * -type f")))
 
 	require.Contains(t, u.run("./ncnctl version"), "ncnctl "+version+", lifecycle "+version+",")
