@@ -2,7 +2,6 @@ package itest_test
 
 import (
 	"context"
-	"errors"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -270,20 +269,19 @@ func testOtherVotersFail(t *testing.T, e *etcdNodes) {
 	require.NoError(t, e.Pause(other.Name))
 	ctx, once := e.limitToOneAttempt(t)
 	err := etcd.RemoveMemberSafely(ctx, once, m)
-	if !errors.Is(err, lifecycle.Unavailable) { // on a busy machine the others may be without a leader for a while
-		require.ErrorIs(t, err, lifecycle.Precondition)
-		require.ErrorContains(t, err, other.Name)
-	}
-	require.Error(t, err)
+	require.ErrorIs(t, err, lifecycle.Timeout)
+	// If the paused member was the leader, the error may list the endpoints instead of the members.
+	require.Regexp(t, other.Name+"|"+e.findMember(other.Name).https, err.Error())
 
 	require.NoError(t, e.Resume(other.Name))
+	e.waitHealthy() // no member has been removed
 	require.NoError(t, etcd.RemoveMemberSafely(t.Context(), e.cluster, m))
 	require.NoError(t, e.Erase(m.Name))
 
 	require.NoError(t, e.Stop(other.Name)) // one of two: the quorum is lost
 	ctx, once = e.limitToOneAttempt(t)
 	_, err = etcd.AddMemberIfAbsent(ctx, once, m.Peer, m.ID)
-	require.ErrorIs(t, err, lifecycle.Unavailable)
+	require.ErrorIs(t, err, lifecycle.Timeout)
 	require.ErrorContains(t, err, e.findMember(other.Name).https)
 
 	require.NoError(t, e.Start(other.Name))
