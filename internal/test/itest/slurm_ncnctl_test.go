@@ -143,7 +143,8 @@ func TestNcnctlOnAMachineThatIsNotHealthy(t *testing.T) {
 	table, err := l.runProgram(upgradeBatch + "--image v2 --confirm hpc:6")
 	require.Error(t, err, "%s", table)
 	wantRows := []string{
-		`cn1 +deferred`, `Error: cn1: .*mainboard`, `cn2 +deferred .*mainboard`, `cn3 +skipped .*image`,
+		`cn1 \+1 +deferred`, // nodes that were deferred for the same reason share a row
+		`cn2: deferred`, `Error: cn1: .*mainboard`, `cn3 +skipped .*image`,
 		`cn4 +done .*out of service: Kill task failed`, `cn5 +done`, `cn6 +done`,
 	}
 	for _, row := range wantRows {
