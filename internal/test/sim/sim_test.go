@@ -380,6 +380,20 @@ func TestReplay(t *testing.T) {
 	})
 }
 
+// Probe pods have random names, and few seeds create one.
+func TestRunWithAProbePodReplays(t *testing.T) {
+	const seed = 264
+	createsProbePod := func(e sim.Event) bool {
+		return e.Op == string(fakes.KubeCreatePod) && e.PlanStep == "check-new-pods"
+	}
+
+	first := sim.Run(t, workerScenario(seed))
+	second := sim.Run(t, workerScenario(seed))
+
+	require.True(t, slices.ContainsFunc(first.Trace, createsProbePod), "choose a seed that creates a probe pod")
+	require.Equal(t, first.Hash, second.Hash, firstDifference(first, second))
+}
+
 func firstDifference(a, b sim.Result) string {
 	for i := range min(len(a.Trace), len(b.Trace)) {
 		if a.Trace[i] != b.Trace[i] {

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"strings"
 	"time"
+
+	"github.com/ncnkit/lifecycle/internal/workload"
 )
 
 // Event is a call in the trace.
@@ -45,7 +47,7 @@ func (s *simulator) traceCall(call *blockedCall, fault string) {
 		Process:  call.process.Name,
 		Op:       call.op,
 		Host:     call.host,
-		Name:     call.name,
+		Name:     maskRandomName(call.name),
 		Run:      call.run,
 		PlanStep: call.step,
 		Detail:   call.detail,
@@ -60,6 +62,14 @@ func (s *simulator) traceCall(call *blockedCall, fault string) {
 		_, _ = s.hash.Write([]byte(part))
 		_, _ = s.hash.Write([]byte{0})
 	}
+}
+
+// maskRandomName hides the random name of a probe pod, so that a seed always gives the same trace.
+func maskRandomName(name string) string {
+	if strings.HasPrefix(name, workload.ProbeNamespace+"/") {
+		return workload.ProbeNamespace + "/*"
+	}
+	return name
 }
 
 // Report returns the violations, the command to replay them, and the relevant events: those around
