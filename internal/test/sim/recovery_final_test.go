@@ -5,7 +5,10 @@ import (
 	"strings"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/blockdev"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -55,6 +58,11 @@ func (m *nodeModel) recoverNode(r request) bool {
 		answered, err = m.sendUntilAnswered(r)
 	}
 
+	if err != nil && m.hasLostSiteNetwork() {
+		m.recreateSiteNetwork()
+		answered, err = m.sendUntilAnswered(r)
+	}
+
 	m.checkLastRebuild(answered.decisions[m.index], err)
 	return err == nil
 }
@@ -63,7 +71,6 @@ func (m *nodeModel) recoverNode(r request) bool {
 func (m *nodeModel) checkLastRebuild(d decision, err error) {
 	refusal, needsConsent := errors.AsType[*ncn.ConsentError](err)
 	hasNoChoice := needsConsent && refusal.Backup != nil && len(refusal.Backup.Candidates) == 0
-	lacksNetwork := m.node == "ncn-m001" && m.machine.IsUp() && m.readNodeFile(siteNetworkFile) == ""
 	hasNoBackup := m.role == lifecycle.Storage && len(m.usableBackups()) == 0
 
 	switch {
@@ -79,10 +86,6 @@ func (m *nodeModel) checkLastRebuild(d decision, err error) {
 		m.counts["stuck: a storage node with new disks has no backup"]++
 	case hasNoBackup && d.accepts(ncn.LossOSDs) && hasNoChoice:
 		m.counts["stuck: an unreachable storage node with an image before CSM 1.5 has no backup"]++
-	case lacksNetwork && m.hasLostBackups && len(m.listBackups()) == 0:
-		m.counts["stuck: the backups of ncn-m001 have vanished, and it is missing its site network"]++
-	case lacksNetwork && m.hasNewDisks:
-		m.counts["stuck: ncn-m001 was installed on new disks without a backup, and is missing its site network"]++
 	default:
 		m.recordViolation("stuck", "the last rebuild failed")
 	}
@@ -112,6 +115,25 @@ func (m *nodeModel) continueCordoningJob() bool {
 }
 
 const siteNetworkFile = "/etc/sysconfig/network/ifcfg-lan0"
+
+// hasLostSiteNetwork reports whether ncn-m001 is missing a file that its backup requires, after the
+// loss of backups or disks. There may then be no evidence that the operator chose to do without it.
+func (m *nodeModel) hasLostSiteNetwork() bool {
+	isMissing := m.node == "ncn-m001" && m.machine.IsUp() && m.readNodeFile(siteNetworkFile) == ""
+	return isMissing && (m.hasLostBackups || m.hasNewDisks)
+}
+
+// siteNetworkRecreated is a key of the counts.
+const siteNetworkRecreated = "last rebuilds: the site network of ncn-m001 was configured by hand"
+
+// recreateSiteNetwork does what docs/troubleshooting.md asks of the operator.
+func (m *nodeModel) recreateSiteNetwork() {
+	m.counts[siteNetworkRecreated]++
+	m.actManually("recreate "+siteNetworkFile, keepsDisks, func() {
+		file := fakes.File{Mode: 0o600, Data: []byte("BOOTPROTO='static'\n"), ModTime: time.Now()}
+		require.NoError(m.t, m.machine.PutFile(siteNetworkFile, file))
+	})
+}
 
 // adaptToBlankDisks does what docs/troubleshooting.md asks of the operator for a storage node. An
 // image in boot-images partitions disks only if it may destroy the OSDs too.

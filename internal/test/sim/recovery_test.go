@@ -120,6 +120,17 @@ func TestOvertakenRunDoesNotReviveItsInheritedLock(t *testing.T) {
 	requireRecovered(t, s, s.playActions(t))
 }
 
+// The operator keeps the files of an ncn-m001 that was never restored, and the backup that records
+// this choice is then deleted.
+func TestRebuildSucceedsOnceARequiredFileIsRecreated(t *testing.T) {
+	s := newSequence(505)
+
+	o := s.playActions(t)
+
+	requireRecovered(t, s, o)
+	require.Equal(t, 1, o.counts[siteNetworkRecreated])
+}
+
 func TestRecoverySequencesReplay(t *testing.T) {
 	seeds := []uint64{1, 2, 3, kubeadmSeeds + 1, kubeadmSeeds + 2}
 	for _, seed := range level.Sample(seeds[:1], seeds) {
