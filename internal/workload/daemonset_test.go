@@ -60,6 +60,7 @@ func TestOnlyTheTemplateExcusesAMissingDaemonPod(t *testing.T) {
 		"unknown operator":    {podSpec: affinity(gpus("Newer", "8")), isWanted: true},
 		"node name matches":   {podSpec: affinity(nodeName("a")), isWanted: true},
 		"node name differs":   {podSpec: affinity(nodeName("b"))},
+		"bound to the node":   {podSpec: `"nodeName":"a"`, isWanted: true},
 
 		"transient taint": {
 			taint: kube.Taint{Key: "node.kubernetes.io/not-ready", Effect: "NoSchedule"}, isWanted: true,
@@ -70,6 +71,12 @@ func TestOnlyTheTemplateExcusesAMissingDaemonPod(t *testing.T) {
 		"tolerates the taint":  {podSpec: `"tolerations":[{"key":"site","value":"x"}]`, taint: site, isWanted: true},
 		"tolerates other taints": {
 			podSpec: `"tolerations":[{"key":"site","value":"y"},{"key":"other","operator":"Exists"}]`, taint: site,
+		},
+		"tolerates another value": {
+			podSpec: `"tolerations":[{"key":"site","operator":"Equal","value":"y"}]`, taint: site,
+		},
+		"tolerates the effect": {
+			podSpec: `"tolerations":[{"operator":"Exists","effect":"NoSchedule"}]`, taint: site, isWanted: true,
 		},
 		"tolerates another effect": {
 			podSpec: `"tolerations":[{"operator":"Exists","effect":"NoExecute"}]`, taint: site,

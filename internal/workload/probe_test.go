@@ -1,0 +1,62 @@
+package workload_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/workload"
+	"github.com/ncnkit/lifecycle/kube"
+)
+
+// deletionRecorder lists fixed pods, and records the requests to delete them.
+type deletionRecorder struct {
+	kube.API
+	pods      []kube.Pod
+	deleteErr error
+	deleted   []string
+}
+
+func (r *deletionRecorder) Pods(context.Context, kube.PodQuery) (kube.PodList, error) {
+	return kube.PodList{Pods: r.pods}, nil
+}
+
+func (r *deletionRecorder) DeletePod(_ context.Context, pod kube.PodRef, _ *time.Duration) error {
+	r.deleted = append(r.deleted, pod.Name)
+	return r.deleteErr
+}
+
+func podInProbeNamespace(name, ownerKind string) kube.Pod {
+	owners := []kube.Owner{{Kind: ownerKind, Controller: true}}
+	return kube.Pod{Meta: kube.Meta{Namespace: workload.ProbeNamespace, Name: name, Owners: owners}, Node: "worker1"}
+}
+
+func TestProbeRemovesOnlyProbePods(t *testing.T) {
+	leftover := podInProbeNamespace("leftover", "Node")
+	database := podInProbeNamespace("database", "StatefulSet")
+	static := podInProbeNamespace("static", "Node") // a Node also owns its mirror pods
+	static.Annotations = map[string]string{"kubernetes.io/config.mirror": "hash"}
+	api := &deletionRecorder{pods: []kube.Pod{database, leftover, static}}
+	probe := workload.Probe{API: api, Node: "worker1"}
+
+	err := probe.Remove(t.Context())
+
+	require.NoError(t, err)
+	require.Equal(t, []string{"leftover"}, api.deleted)
+}
+
+func TestProbeRemovalContinuesIfAPodIsAlreadyGone(t *testing.T) {
+	api := &deletionRecorder{
+		pods:      []kube.Pod{podInProbeNamespace("first", "Node"), podInProbeNamespace("second", "Node")},
+		deleteErr: lifecycle.NotFound.Errorf("no such pod"),
+	}
+	probe := workload.Probe{API: api, Node: "worker1"}
+
+	err := probe.Remove(t.Context())
+
+	require.NoError(t, err)
+	require.Equal(t, []string{"first", "second"}, api.deleted)
+}
