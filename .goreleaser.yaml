@@ -13,21 +13,20 @@ builds:
   - &program
     id: ncnctl
     binary: ncnctl
-    main: ./ncnctl
-    dir: examples
+    main: ./cmd/ncnctl
     # Keep this list on one line: the Makefile reads it, and .ci/release replaces it with PLATFORMS.
     targets: [linux_amd64, linux_arm64, darwin_arm64]
     env: [CGO_ENABLED=0]
     flags: [-trimpath]
-    ldflags: ["-s -w -X github.com/ncnkit/lifecycle/examples/internal/buildinfo.release={{ .Version }}"]
+    ldflags: ["-s -w -X github.com/ncnkit/lifecycle/cmd/internal/buildinfo.release={{ .Version }}"]
   - <<: *program
     id: lab
     binary: lab
-    main: ./lab/cmd/lab
+    main: ./cmd/lab
   - <<: *program
     id: lifecycle-server
     binary: lifecycle-server
-    main: ./server
+    main: ./cmd/lifecycle-server
 
 archives:
   - name_template: "{{ .ProjectName }}_{{ .Version }}_{{ .Os }}_{{ .Arch }}"
@@ -44,7 +43,7 @@ archives:
       - {src: "internal/test/clustertest/{kernel-parameters,containerd.toml}", info: *text}
       - {src: internal/test/clustertest/reinstall-etc, info: *text}
       - {src: "examples/{reboot,repair,upgrade}/main*.go", info: *text} # the programs that the SDK guides explain
-      - {src: "examples/{ncnctl,server}/deploy/*", dst: deploy, strip_parent: true, info: *text}
+      - {src: "cmd/{ncnctl,lifecycle-server}/deploy/*", dst: deploy, strip_parent: true, info: *text}
       - {src: kube/kubeclient/clusterrole.yaml, dst: deploy, strip_parent: true, info: *text}
 
 checksum:

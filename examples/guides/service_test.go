@@ -22,10 +22,8 @@ import (
 	"github.com/ncnkit/lifecycle/crus/hsm"
 	"github.com/ncnkit/lifecycle/crus/slurm"
 	"github.com/ncnkit/lifecycle/etcd/etcdv3"
-	"github.com/ncnkit/lifecycle/examples/lab"
-	"github.com/ncnkit/lifecycle/examples/server/api"
-	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/lab"
 	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
@@ -36,6 +34,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/sshrun"
 	"github.com/ncnkit/lifecycle/power"
 	"github.com/ncnkit/lifecycle/power/ipmi"
+	"github.com/ncnkit/lifecycle/rest"
+	"github.com/ncnkit/lifecycle/sitefile"
 )
 
 // These functions are only compiled. The packages that they call have their own tests.
@@ -72,7 +72,7 @@ func newKubernetesSite() *ncn.Site {
 }
 
 func runWithSite(siteFile string) error {
-	loaded, err := site.Load(siteFile)
+	loaded, err := sitefile.Load(siteFile)
 	if err != nil {
 		return err
 	}
@@ -206,11 +206,11 @@ func serveBootFiles(ctx context.Context) error {
 	return errors.Join(server.HTTPServer(":80").ListenAndServe(), server.Close(ctx))
 }
 
-type authorizer = func(*http.Request) (api.Caller, error)
+type authorizer = func(*http.Request) (rest.Caller, error)
 
 func serveAPI(ctx context.Context, mux *http.ServeMux, site *ncn.Site, auth authorizer) error {
 	jobs := job.New(site.Journal, ncn.Kind(site))
-	server := api.New(api.Config{Site: site, Jobs: jobs, BasePath: "/lifecycle", Authorize: auth})
+	server := rest.New(rest.Config{Site: site, Jobs: jobs, BasePath: "/lifecycle", Authorize: auth})
 	mux.Handle("/lifecycle/", http.StripPrefix("/lifecycle", server.Handler()))
 	return server.Serve(ctx) // runs the jobs until ctx ends
 }
@@ -237,7 +237,7 @@ func TestServiceGuideOnTheLab(t *testing.T) {
 	require.NoError(t, runWithSite(l.SiteFile()))
 	require.NotEqual(t, before, l.Cluster().Machine("worker1").BootID())
 
-	loaded, err := site.Load(l.SiteFile())
+	loaded, err := sitefile.Load(l.SiteFile())
 	require.NoError(t, err)
 	defer loaded.Close()
 	jobs := job.New(loaded.NCN.Journal, ncn.Kind(loaded.NCN))

@@ -19,12 +19,12 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv/rpmtar"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/crus"
-	"github.com/ncnkit/lifecycle/examples/lab"
-	"github.com/ncnkit/lifecycle/examples/site"
+	"github.com/ncnkit/lifecycle/fakes/lab"
 	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/maintenance"
 	"github.com/ncnkit/lifecycle/ncn"
+	"github.com/ncnkit/lifecycle/sitefile"
 )
 
 func rebuildStepByStep(ctx context.Context, host ncn.Host, ticket, imageID string) error {
@@ -108,7 +108,7 @@ func TestSpecification(t *testing.T) {
 			l, err := lab.Start(t.Context(), lab.Config{Dir: dir, Samples: true, Secured: secured, Speed: 1000})
 			require.NoError(t, err)
 			defer l.Close()
-			s, err := site.Load(l.SiteFile())
+			s, err := sitefile.Load(l.SiteFile())
 			require.NoError(t, err)
 			defer s.Close()
 
@@ -125,7 +125,7 @@ func TestSpecification(t *testing.T) {
 
 type sampleLab struct {
 	*lab.Lab
-	site *site.Site
+	site *sitefile.Site
 	dir  string
 }
 

@@ -13,13 +13,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/examples/lab"
-	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/lab"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/power"
+	"github.com/ncnkit/lifecycle/sitefile"
 )
 
 var _ = main // only compiled
@@ -73,7 +73,7 @@ func previewUpgrade(ctx context.Context, jobs *job.Service, spec ncn.Spec) error
 }
 
 func runUpgrade(siteFile, id string, dryRun bool, nodes []string) error {
-	s, err := site.Load(siteFile)
+	s, err := sitefile.Load(siteFile)
 	if err != nil {
 		return err
 	}

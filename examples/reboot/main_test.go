@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/ncnkit/lifecycle/examples/lab"
+	"github.com/ncnkit/lifecycle/fakes/lab"
 )
 
 func TestReboot(t *testing.T) {

@@ -16,13 +16,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/examples/lab"
-	"github.com/ncnkit/lifecycle/examples/site"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/lab"
 	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
+	"github.com/ncnkit/lifecycle/sitefile"
 )
 
 const jobID, version = "firmware-2.1", "2.1"
@@ -235,7 +235,7 @@ func TestNcnctlRefusesToContinueTheJob(t *testing.T) {
 
 	ctx := t.Context()
 	ncnctl := filepath.Join(t.TempDir(), "ncnctl")
-	out, err := exec.CommandContext(ctx, "go", "build", "-o", ncnctl, "../ncnctl").CombinedOutput()
+	out, err := exec.CommandContext(ctx, "go", "build", "-o", ncnctl, "../../cmd/ncnctl").CombinedOutput()
 	require.NoError(t, err, "%s", out)
 
 	l, err := lab.Start(ctx, lab.Config{Dir: t.TempDir(), Workers: 5, Speed: 300})
@@ -245,7 +245,7 @@ func TestNcnctlRefusesToContinueTheJob(t *testing.T) {
 		tool := fakes.File{Mode: 0o755, Data: []byte(fwtool)}
 		require.NoError(t, l.Cluster().Machine(name).PutFile("/opt/firmware/fwtool", tool))
 	}
-	s, err := site.Load(l.SiteFile())
+	s, err := sitefile.Load(l.SiteFile())
 	require.NoError(t, err)
 	defer s.Close()
 	jobs := newJobService(s.NCN)

@@ -23,7 +23,7 @@ var update = flag.Bool("update", false, "rewrite api.txt")
 
 const (
 	root        = "../../.."
-	listingFile = root + "/api.txt"
+	listingFile = root + "/docs/reference/api.txt"
 )
 
 // listPublicPackages returns the listings of the library's public packages. It reads the compiler's

@@ -16,7 +16,7 @@ const exitDeferred = 7
 // readNightlyCommand returns the arguments of the shipped unit, adapted to a test: they use the
 // test's site file, have no window, and soak for only a second.
 func readNightlyCommand(t *testing.T) string {
-	unit := readFile(t, "../../../examples/ncnctl/deploy/ncnctl-nightly.service")
+	unit := readFile(t, "../../../cmd/ncnctl/deploy/ncnctl-nightly.service")
 	match := regexp.MustCompile(`(?m)^ExecStart=\S+ --site \S+ (.*)$`).FindStringSubmatch(unit)
 	require.NotNil(t, match, "the unit's ExecStart")
 	args := regexp.MustCompile(`--window "[^"]*"`).ReplaceAllString(match[1], "")

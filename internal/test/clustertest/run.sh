@@ -15,7 +15,7 @@ extra_images=
 
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
-"${GO:-go}" build -o "$dir" $root/examples/ncnctl
+"${GO:-go}" build -o "$dir" $root/cmd/ncnctl
 
 # The longest test, TestReinstall, takes about 55 minutes on 2 cores without KVM.
 isolate='setpriv --pdeathsig KILL unshare --net --pid --mount-proc --kill-child'

@@ -97,9 +97,9 @@ for version in 1.20.3 1.34.3; do
 done
 
 # Redocly, a client generator and Playwright come from npm.
-# The path must match examples/server/api/clients_test.go.
+# The path must match rest/clients_test.go.
 clients=$(dirname "$gateway")/clients
-manifest=../../../examples/server/api/testdata/clients
+manifest=../../../rest/testdata/clients
 if ! cmp -s "$manifest/package-lock.json" "$clients/installed.json"; then
   mkdir -p "$clients"
   cp "$manifest/package.json" "$manifest/package-lock.json" "$clients"

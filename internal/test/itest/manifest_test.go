@@ -23,7 +23,7 @@ import (
 // namespace's restricted Pod Security level, and its account must have only the permissions that it
 // needs.
 func (s *apiServer) applyServerManifest(t *testing.T) {
-	text, err := os.ReadFile("../../../examples/server/deploy/kubernetes.yaml")
+	text, err := os.ReadFile("../../../cmd/lifecycle-server/deploy/kubernetes.yaml")
 	require.NoError(t, err)
 	roles := strings.Split(kubeclient.ClusterRoleYAML(), "\n---\n")
 	documents := []string{

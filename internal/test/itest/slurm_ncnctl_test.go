@@ -21,8 +21,7 @@ var building sync.Mutex
 // of compute.
 func (l *slurmLab) installNcnctl(compute ...string) {
 	building.Lock()
-	out, err := exec.Command("go", "-C", "../../../examples", "build", "-o", l.filePath("ncnctl"), "./ncnctl").
-		CombinedOutput()
+	out, err := exec.Command("go", "build", "-o", l.filePath("ncnctl"), "../../../cmd/ncnctl").CombinedOutput()
 	building.Unlock()
 	require.NoError(l.t, err, "%s", out)
 

@@ -1,0 +1,300 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/advice"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn"
+	"github.com/ncnkit/lifecycle/sitefile"
+)
+
+// drainFlags has the flags that say how a node is drained.
+type drainFlags struct {
+	GracePeriod  *int64            `placeholder:"SECONDS" help:"Grace period for all pods. Default: each pod's own."`
+	KeepEmptyDir bool              `help:"Do not drain a node whose pods use emptyDir volumes. By default, their data is deleted."`
+	Skip         []string          `placeholder:"NAMESPACE" help:"Do not evict pods in these namespaces."`
+	Unmanaged    []string          `placeholder:"NAMESPACE" help:"Also evict pods without a controller. They are not recreated."`
+	Delete       map[string]string `placeholder:"NAMESPACE=REASON" mapsep:"none" help:"Delete this namespace's pods, bypassing PodDisruptionBudgets."`
+	MustFinish   []string          `placeholder:"SELECTOR" sep:"none" help:"Do not drain a node while pods with these labels run on it."`
+}
+
+// suggestNoDrain returns the user's command with --no-drain in place of the drain flags that
+// conflict with it. It drops --confirm, because the new command must be confirmed again.
+func (a *app) suggestNoDrain() advice.Command {
+	command := []string{"ncnctl"}
+	for i := 0; i < len(a.args); i++ {
+		arg := a.args[i]
+		isConflicting := strings.HasPrefix(arg, "--drain-") && !strings.HasPrefix(arg, "--drain-must-finish")
+		name, _, hasInlineValue := strings.Cut(arg, "=")
+		if !isConflicting && name != "--confirm" {
+			command = append(command, arg)
+			continue
+		}
+
+		isBoolean := arg == "--drain-keep-empty-dir"
+		if !hasInlineValue && !isBoolean {
+			i++ // skip the flag's value
+		}
+	}
+	return advice.Command{Line: shellJoin(append(command, "--no-drain")), Remark: "all pods are down meanwhile"}
+}
+
+// toDrainArgs converts the flags to [ncn.DrainArgs]. It returns nil if none was given.
+func (d drainFlags) toDrainArgs() (*ncn.DrainArgs, error) {
+	hasPodRules := len(d.Skip)+len(d.Delete)+len(d.Unmanaged)+len(d.MustFinish) > 0
+	if !hasPodRules && d.GracePeriod == nil && !d.KeepEmptyDir {
+		return nil, nil
+	}
+
+	rules := map[string]kube.Rule{}
+	for namespace, reason := range d.Delete {
+		rules[namespace] = kube.Rule{Action: kube.Delete, Reason: reason}
+	}
+	for _, namespace := range d.Skip {
+		if rules[namespace].Action == kube.Delete {
+			return nil, lifecycle.Invalid.Errorf("namespace %s is named for skip and for delete: choose one", namespace)
+		}
+		rules[namespace] = kube.Rule{Action: kube.Skip}
+	}
+	for _, namespace := range d.Unmanaged {
+		rule := rules[namespace]
+		rule.Unmanaged = true
+		rules[namespace] = rule
+	}
+
+	args := &ncn.DrainArgs{Policy: kube.Policy{Namespaces: rules, MustFinish: d.MustFinish}}
+	if d.KeepEmptyDir {
+		args.EmptyDir = new(false)
+	}
+	if d.GracePeriod != nil {
+		args.GracePeriod = new(lifecycle.Duration(time.Duration(*d.GracePeriod) * time.Second))
+	}
+	return args, nil
+}
+
+type drainCmd struct {
+	nodeJob
+	Drain  drainFlags  `embed:""`
+	Policy policyFlags `embed:""`
+}
+
+// Help shows examples.
+func (*drainCmd) Help() string {
+	return "--dry-run shows which pods would be evicted, and which would block the drain. " +
+		"A drain times out after 15 minutes, unless the site file sets timeouts.drain.\n\n" + formatExamples(
+		"drain ncn-w001 --dry-run",
+		"drain ncn-w001 --delete 'ci=the builds start again'",
+	) + pauseHelp
+}
+
+// Run drains the nodes, or predicts the result.
+func (c *drainCmd) Run(ctx context.Context, a *app, s *sitefile.Site) error {
+	args, err := c.Drain.toDrainArgs()
+	switch {
+	case err != nil:
+		return err
+	case c.DryRun:
+		return c.printDryRun(ctx, a, s, args)
+	}
+	return c.submitSpec(ctx, a, ncn.Spec{Op: ncn.OpDrain, Drain: args, Policy: c.Policy.toPolicy()})
+}
+
+func (c *drainCmd) printDryRun(ctx context.Context, a *app, s *sitefile.Site, args *ncn.DrainArgs) error {
+	hosts, err := c.resolveHosts(ctx, s)
+	if err != nil {
+		return err
+	}
+	spec := ncn.Spec{Op: ncn.OpDrain, Hosts: hosts, Drain: args, Policy: c.Policy.toPolicy()}
+	if err := c.checkFlags.addToSpec(&spec); err != nil {
+		return err
+	}
+	preview, err := s.Jobs().Preview(ctx, spec)
+	if err != nil {
+		return err
+	}
+
+	var predictions []*kube.Prediction
+	var refusal error
+	for _, host := range hosts {
+		p, err := ncn.PredictDrain(ctx, s.NCN.Host(host), ncn.Spec{Drain: args})
+		if err != nil {
+			return err
+		}
+		predictions = append(predictions, p)
+		if _, isDeferred := preview.Schedule.Deferred[host]; !isDeferred {
+			refusal = cmp.Or(refusal, p.RefusalError())
+		}
+	}
+
+	verdict := errorWithAdvice(refusal, "ncnctl drain --help")
+	if verdict == nil {
+		verdict = a.dryRunError(preview)
+	}
+
+	details := ncn.PreviewDetailsOf(preview)
+	describe := func(w *console) {
+		nodes := details.Nodes
+		if !a.Verbose {
+			nodes = withOnlySiteChecks(s.NCN, nodes)
+		}
+		a.printDrainPredictions(w, predictions, nodes, verdict)
+	}
+	data := map[string]any{"cluster": s.File.Cluster, "predictions": predictions, "details": details}
+	review := jobReview{Preview: preview, hosts: hosts, describe: describe}
+	if err := a.printInOutputFormat(data, func() { a.printDryRunSummary(review, verdict) }); err != nil {
+		return err
+	}
+	return verdict
+}
+
+// printDrainPredictions prints the pods and the checks of each node.
+func (a *app) printDrainPredictions(w *console, all []*kube.Prediction, nodes []ncn.NodePreview, verdict error) {
+	for _, p := range all {
+		var node ncn.NodePreview
+		if i := slices.IndexFunc(nodes, func(n ncn.NodePreview) bool { return n.Node == p.Node }); i >= 0 {
+			node = nodes[i]
+		}
+		a.printDrainPrediction(w, p, cmp.Or(node.Err, verdict))
+		w.printField("  Checks", strings.Join(node.Checks, ", "))
+	}
+}
+
+// printDrainPrediction lists the pods that a drain would remove or be blocked by. The pods that
+// stay are only counted, unless --verbose is set. verdict is an error that follows, or nil.
+func (a *app) printDrainPrediction(w *console, p *kube.Prediction, verdict error) {
+	cordon := "not cordoned"
+	if p.Cordoned {
+		cordon = "cordoned by " + p.CordonedBy
+	}
+	w.printf("%s is %s", p.Node, cordon)
+
+	byHeading := map[string][]kube.PodPrediction{}
+	for _, pod := range p.Pods {
+		heading := headingOfPod(pod)
+		byHeading[heading] = append(byHeading[heading], pod)
+	}
+	for _, heading := range []string{podsEvicted, podsDeleted, podsTerminating, podsStaying, podsWaiting, podsRefused} {
+		pods := byHeading[heading]
+		switch {
+		case len(pods) == 0:
+		case heading == podsStaying && !a.Verbose:
+			w.printf("  %s: %d", heading, len(pods))
+		default:
+			w.printf("  %s:", heading)
+			for _, pod := range pods {
+				w.printf("    %s", joinNonEmpty(": ", pod.Pod.String(), describePodFate(pod, verdict)))
+			}
+		}
+	}
+
+	if a.Verbose {
+		printBudgets(w, p.Pods)
+	}
+	if p.IsNodeDrained() {
+		w.printf("  Nothing is left to evict.")
+	}
+}
+
+// The headings under which a dry run lists pods.
+const (
+	podsEvicted     = "Pods to evict"
+	podsDeleted     = "Pods to evict, or to delete if a PodDisruptionBudget blocks that"
+	podsTerminating = "Pods that are already terminating"
+	podsStaying     = "Pods that stay (DaemonSet, static or skipped)"
+	podsWaiting     = "Pods whose eviction has to wait"
+	podsRefused     = "Pods that block the drain"
+)
+
+func headingOfPod(pod kube.PodPrediction) string {
+	switch {
+	case pod.Action == kube.BehaviorRefuse:
+		return podsRefused
+	case pod.Action == kube.BehaviorWait || pod.Stuck:
+		return podsTerminating
+	case pod.Action == kube.BehaviorSkip:
+		return podsStaying
+	case pod.Action == kube.BehaviorDelete:
+		return podsDeleted
+	case pod.Blocked:
+		return podsWaiting
+	}
+	return podsEvicted
+}
+
+// describePodFate returns the reason for a pod's treatment, unless verdict has it, and its losses.
+func describePodFate(pod kube.PodPrediction, verdict error) string {
+	var parts []string
+	if !isAboutPod(verdict, pod.Pod) {
+		parts = append(parts, pod.Reason)
+	}
+	isRemoved := pod.Action != kube.BehaviorRefuse && pod.Action != kube.BehaviorSkip
+	if isRemoved && pod.Owner == "" {
+		parts = append(parts, "will not be recreated")
+	}
+	if isRemoved && len(pod.LocalData) > 0 {
+		parts = append(parts, "loses emptyDir data ("+strings.Join(pod.LocalData, ", ")+")")
+	}
+	return joinNonEmpty("; ", parts...)
+}
+
+func printBudgets(w *console, pods []kube.PodPrediction) {
+	rows := [][]string{{"  PDB", "ALLOWED", "HEALTHY", "DESIRED", "PODS"}}
+	for _, pod := range pods {
+		for _, b := range pod.Budgets {
+			name := "  " + pod.Pod.Namespace + "/" + b.Name
+			if slices.ContainsFunc(rows, func(row []string) bool { return row[0] == name }) {
+				continue
+			}
+			rows = append(rows, []string{
+				name, strconv.Itoa(b.Allowed), strconv.Itoa(b.Healthy), strconv.Itoa(b.Desired),
+				strconv.Itoa(b.Expected),
+			})
+		}
+	}
+	if len(rows) > 1 {
+		w.printColumns(rows)
+	}
+}
+
+// printEvictionPolicy tells the user what a drain does to pods. args may be nil.
+func printEvictionPolicy(w *console, args *ncn.DrainArgs) {
+	if args != nil && len(args.MustFinish) > 0 {
+		w.printf("Pods that match %s must finish first.", strings.Join(args.MustFinish, " or "))
+	}
+	if args != nil && args.Default.Action == kube.Skip {
+		w.printf("WARNING: no pods will be evicted. They go down with their node, " +
+			"regardless of PodDisruptionBudgets.")
+		return
+	}
+
+	data := "Data in emptyDir volumes is lost."
+	if args != nil && args.EmptyDir != nil && !*args.EmptyDir {
+		data = "Pods with emptyDir data block the drain."
+	}
+	w.printf("Pods will be evicted, except DaemonSet pods. %s", data)
+	if args == nil {
+		return
+	}
+
+	for _, namespace := range slices.Sorted(maps.Keys(args.Namespaces)) {
+		rule := args.Namespaces[namespace]
+		if rule.Unmanaged {
+			w.printf("Pods without a controller in namespace %s will be evicted and not recreated.", namespace)
+		}
+		switch rule.Action {
+		case kube.Skip:
+			w.printf("Pods in namespace %s will not be evicted.", namespace)
+		case kube.Delete:
+			w.printf("Pods in namespace %s will be deleted despite PodDisruptionBudgets (%s).",
+				namespace, rule.Reason)
+		}
+	}
+}

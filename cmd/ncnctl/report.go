@@ -1,0 +1,256 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/advice"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// activityOfOperation has the operations whose heading reads well with a verb.
+var activityOfOperation = map[string]string{
+	"rebuild": "Rebuilding", "reboot": "Rebooting", "upgrade": "Upgrading", "rollback": "Rolling back",
+	"maintain": "Maintaining", "backup": "Backing up", "restore": "Restoring", "wipe": "Wiping",
+	"drain": "Draining", "uncordon": "Uncordoning", "unlock": "Unlocking", "disarm": "Disarming",
+	"validate": "Validating", "power-on": "Powering on", "power-off": "Powering off",
+	"power-cycle": "Power cycling", "crus": "Upgrading",
+}
+
+// formatHeading returns a text such as "Rebooting worker1 in cluster lab (job ID)".
+func (a *app) formatHeading(s job.Status, skipped ...string) string {
+	activity := cmp.Or(activityOfOperation[s.Operation], "Running "+s.Operation+" on")
+	if s.Canceled != "" {
+		activity = "Canceling the " + s.Operation + " of"
+	}
+	nodes := withoutNames(jobNodeNames(s), skipped)
+	return fmt.Sprintf("%s %s (job %s)", activity, a.describeTargets(nodes), s.ID)
+}
+
+// printJobResult prints how a command has left a job. The error report that follows gives the cause
+// for the node named reported, so it is left out here.
+func (a *app) printJobResult(s job.Status, reported string) {
+	hasSucceeded := s.State == lifecycle.StateDone && s.Err() == nil
+	if hasSucceeded && a.Quiet {
+		return
+	}
+
+	if len(s.Hosts) == 1 {
+		printSingleNodeResult(a.stdout, s, reported)
+	} else {
+		a.printMultiNodeResult(s, reported)
+	}
+}
+
+func printSingleNodeResult(out *console, s job.Status, reported string) {
+	h := s.Hosts[0]
+	if h.Name == reported {
+		return
+	}
+	out.printf("%s", formatJobSummary(s))
+	printWhyJobStopped(out, s)
+	out.printField("  "+h.Name, describeHostProgress(h))
+	printLosses(out, "", h.Name, advice.Losses(h))
+}
+
+func (a *app) printMultiNodeResult(s job.Status, reported string) {
+	out := a.stdout
+	isTerminal := out.width() > 0
+	if isTerminal && !a.Quiet {
+		out.printBlankLine()
+	}
+
+	hosts := slices.DeleteFunc(mergeEqualDeferrals(s.Hosts, reported), func(h job.HostStatus) bool {
+		isUntouched := h.State == job.HostWaiting && h.Attempts == 0
+		isSimplyDone := h.State == job.HostDone && h.Message == ""
+		if isSimplyDone || h.Name == reported { // the row would repeat the checklist or the error
+			return isTerminal || a.Quiet
+		}
+		return isUntouched
+	})
+
+	out.printf("%s", formatJobSummary(s))
+	printWhyJobStopped(out, s)
+	if len(hosts) > 0 {
+		printHostTable(out, s, hosts, reported)
+	}
+	for _, h := range s.Hosts {
+		if h.Name != reported {
+			printLosses(out, "", h.Name, advice.Losses(h))
+		}
+	}
+}
+
+// mergeEqualDeferrals replaces the nodes that were deferred for the same reason, such as a closed
+// window, with one entry.
+func mergeEqualDeferrals(hosts []job.HostStatus, reported string) (merged []job.HostStatus) {
+	type key struct{ host, reason string }
+	keyOf := func(h job.HostStatus) key {
+		if h.State == job.HostDeferred {
+			return key{reason: h.Message}
+		}
+		return key{host: h.Name}
+	}
+
+	for _, group := range groupInOrder(hosts, keyOf) {
+		entry := group[0]
+		if len(group) > 1 {
+			if entry.Name == reported {
+				entry.Message = "see the error below"
+			}
+			entry.Name = fmt.Sprintf("%s +%d", entry.Name, len(group)-1)
+		}
+		merged = append(merged, entry)
+	}
+	return merged
+}
+
+// formatJobSummary returns a text such as "Job ID: upgrade failed (2 done, 1 failed)".
+func formatJobSummary(s job.Status) string {
+	nodes := formatHostStateCounts(s)
+	if len(s.Hosts) == 1 {
+		nodes = s.Hosts[0].Name
+	}
+	return fmt.Sprintf("Job %s: %s %s (%s)", s.ID, s.Operation, labelJobState(s), nodes)
+}
+
+// labelJobState returns the job's activity, or "skipped" if it has ended without working on a node.
+func labelJobState(s job.Status) string {
+	wasWorkedOn := func(h job.HostStatus) bool { return !h.Idle && h.State != job.HostSkipped }
+	if s.State == lifecycle.StateDone && !slices.ContainsFunc(s.Hosts, wasWorkedOn) {
+		return string(job.HostSkipped)
+	}
+	return s.Activity
+}
+
+func printWhyJobStopped(out *console, s job.Status) {
+	if s.State == lifecycle.StateOpen {
+		out.printField("Paused", s.Paused)
+	}
+	out.printField("Canceled", s.Canceled)
+	if countHostsInState(s, job.HostWaiting) > 0 {
+		out.printField("Halted", withLimitFlag(s.Halted, s.SuggestedLimit))
+	}
+	if showsWaitReason(s) {
+		out.printField("Not starting more nodes", withLimitFlag(s.WaitReason, s.SuggestedLimit))
+	}
+}
+
+// showsWaitReason reports whether the job has a wait reason other than a pause, which has its own
+// line.
+func showsWaitReason(s job.Status) bool {
+	isOnlyPaused := s.Paused != "" && s.Canceled == "" && !s.NeedsHandover
+	return s.WaitReason != "" && !isOnlyPaused
+}
+
+// printHostTable prints a row for each of the hosts. The message of the host named reported is
+// printed further down.
+func printHostTable(out *console, s job.Status, hosts []job.HostStatus, reported string) {
+	rows := [][]string{{"NODE", "STATE", "TRIES", "TIME", "MESSAGE"}}
+	wasRetried := slices.ContainsFunc(hosts, func(h job.HostStatus) bool { return h.Attempts > 1 })
+	for _, h := range hosts {
+		var tries, elapsed, message string
+		if wasRetried {
+			tries = strconv.Itoa(h.Attempts)
+		}
+		if !h.Started.IsZero() && !h.Ended.IsZero() {
+			elapsed = formatDuration(durationOfHost(h))
+		}
+		if h.Name != reported {
+			message = describeHostProgress(h)
+		}
+		rows = append(rows, []string{h.Name, labelHost(s, h), tries, elapsed, message})
+	}
+	out.printTable(rows)
+}
+
+func durationOfHost(h job.HostStatus) time.Duration {
+	if h.Started.IsZero() || h.Ended.IsZero() {
+		return 0
+	}
+	return h.Ended.Sub(h.Started)
+}
+
+// labelHost is like labelHostState, but does not call a node done if it needed no work.
+func labelHost(s job.Status, h job.HostStatus) string {
+	if h.Idle {
+		return string(job.HostSkipped)
+	}
+	return labelHostState(s, h.State)
+}
+
+// labelHostState returns the label for a node's state, which depends on the state of its job.
+func labelHostState(s job.Status, state job.HostState) string {
+	switch {
+	case state == job.HostRunning && s.Activity == job.ActivityInterrupted:
+		return s.Activity
+	case state == job.HostRunning && s.Stopped && s.Owner == "":
+		return "unfinished"
+	case state == job.HostWaiting && s.State != lifecycle.StateOpen:
+		return "not started"
+	}
+	return string(state)
+}
+
+func jobHostNames(s job.Status) (names []string) {
+	for _, h := range s.Hosts {
+		names = append(names, h.Name)
+	}
+	return names
+}
+
+// jobNodeNames is like jobHostNames, but omits post-upgrades and the phases that run once per job.
+func jobNodeNames(s job.Status) []string {
+	return slices.DeleteFunc(jobHostNames(s), runsOncePerJob)
+}
+
+func runsOncePerJob(host string) bool {
+	return rollout.IsJobPhase(host) || host == ncn.PostStorage || host == ncn.PostKubernetes
+}
+
+func countHostsInState(s job.Status, state job.HostState) (n int) {
+	for _, h := range s.Hosts {
+		if h.State == state {
+			n++
+		}
+	}
+	return n
+}
+
+// formatHostStateCounts counts a job's nodes, in a text such as "2 done, 1 waiting".
+func formatHostStateCounts(s job.Status) string {
+	nodes := slices.DeleteFunc(slices.Clone(s.Hosts), func(h job.HostStatus) bool { return runsOncePerJob(h.Name) })
+	var parts []string
+	for _, group := range groupInOrder(nodes, func(h job.HostStatus) string { return labelHost(s, h) }) {
+		parts = append(parts, fmt.Sprint(len(group), " ", labelHost(s, group[0])))
+	}
+	return strings.Join(parts, ", ")
+}
+
+// describeHostProgress returns a running node's current step, or else the node's message. A failure
+// is shown immediately, even while the cleanup steps are still running.
+func describeHostProgress(h job.HostStatus) string {
+	message := firstLine(h.Message)
+	if h.Idle {
+		return "nothing to do"
+	}
+	if h.State != job.HostRunning {
+		return message
+	}
+	if h.FailedStep != "" {
+		return "FAILED, cleaning up: " + message
+	}
+	for _, step := range h.Steps {
+		if step.Running {
+			return step.ID + ": " + step.Summary
+		}
+	}
+	return message
+}

@@ -1,0 +1,224 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/advice"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+type showCmd struct {
+	jobArg
+	Watch bool `short:"w" help:"Follow the job until it ends, and exit with its exit code."`
+}
+
+// Help shows examples.
+func (*showCmd) Help() string {
+	return "If you name a node, shows its current state and its job. --verbose lists every step.\n\n" +
+		formatExamples("show ncn-w001", "show ID --watch")
+}
+
+// showView is the output of the show command.
+type showView struct {
+	*job.Status
+	Node *ncn.NodeState `json:"node,omitempty"`
+	advice.Text
+}
+
+// Run shows a job, or a node and its job.
+func (c *showCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
+	id, host, locateErr := c.locateJob(ctx, a, jobs)
+	if c.Watch {
+		if locateErr != nil {
+			return locateErr
+		}
+		report := a.watchJob(ctx, jobs, id)
+		return report()
+	}
+
+	var view showView
+	if errors.Is(locateErr, lifecycle.NotFound) { // a node may have had no job yet
+		host = c.Job
+	}
+	if host != "" {
+		if node, ok := a.readNodeState(ctx, host); ok {
+			view.Node = &node
+		}
+	}
+	if locateErr != nil && view.Node == nil {
+		return locateErr
+	}
+
+	var status job.Status
+	if id != "" {
+		var err error
+		if status, err = jobs.Get(ctx, id, job.WithSteps); err != nil {
+			return err
+		}
+		view.Status = &status
+	}
+
+	view.Text = a.adviseOnView(ctx, status, view.Node)
+	return a.printInOutputFormat(view, func() {
+		if view.Node != nil {
+			a.printNode(*view.Node)
+		}
+		if view.Status != nil {
+			a.printJob(*view.Status, host)
+		}
+		if view.Status != nil && !view.IsEmpty() {
+			a.stdout.printBlankLine()
+		}
+		printAdvice(a.stdout, view.Text)
+	})
+}
+
+// adviseOnView returns the advice for a job and a node, without the hints that the view already
+// shows. status may be zero, and node may be nil.
+func (a *app) adviseOnView(ctx context.Context, status job.Status, node *ncn.NodeState) advice.Text {
+	help := a.renderAdvice(withoutAdviceInWaitReason(status))
+	if status.Owner != "" && status.Paused == "" {
+		help.Next = slices.Insert(help.Next, 0, a.suggest("show", status.ID, "--watch"))
+	}
+
+	if node != nil && !isInChargeOfHost(status, node.Node) {
+		repairs := a.renderAdvice(job.Status{Advice: a.site.NCN.AdviseRepairs(ctx, *node)})
+		help.Hints = append(help.Hints, repairs.Hints...)
+		help.Next = slices.Concat(repairs.Next, help.Next)
+		help.Alternatives = append(help.Alternatives, repairs.Alternatives...)
+	}
+	if node != nil {
+		help = withoutProblemsOf(*node, help)
+	}
+
+	help = help.WithNext(advice.Command{})
+	help.Next = append([]advice.Command{}, help.Next...) // encode as [] rather than null
+	return help
+}
+
+// withoutAdviceInWaitReason drops the advice to use another program if the job is waiting for that
+// program, because its wait reason then has the same cause.
+func withoutAdviceInWaitReason(s job.Status) job.Status {
+	if showsWaitReason(s) && s.Owner == "" && s.Canceled == "" {
+		isOtherProgram := func(a job.Advice) bool { return a.Remedy == job.RemedyOtherProgram }
+		s.Advice = slices.DeleteFunc(slices.Clone(s.Advice), isOtherProgram)
+	}
+	return s
+}
+
+// isInChargeOfHost reports whether the job or its advice takes care of the host's problems.
+func isInChargeOfHost(s job.Status, host string) bool {
+	return s.State == lifecycle.StateOpen || hasRemedy(s, job.RemedyOtherProgram) ||
+		slices.ContainsFunc(s.Advice, func(a job.Advice) bool { return a.Host == host })
+}
+
+// printJob prints a job's status for "show", with the progress of the named node, or of the job's
+// only node.
+func (a *app) printJob(s job.Status, host string) {
+	out := a.stdout
+	out.printf("%s", formatJobSummary(s))
+	out.printf("%s", a.formatClusterAndImage(s))
+	out.printf("Started %s by %s; updated %s", formatTime(s.Began), cmp.Or(s.Actor, "-"), formatTime(s.Updated))
+	out.printField("Owner", describeOwner(s))
+	printWhyJobStopped(out, s)
+
+	if len(s.Hosts) == 1 {
+		host = s.Hosts[0].Name
+	} else {
+		out.printBlankLine()
+		printHostTable(out, s, s.Hosts, host)
+	}
+	for _, h := range s.Hosts {
+		if h.Name == host {
+			out.printBlankLine()
+			a.printHostProgress(s, h)
+		}
+		if h.Blocker != "" {
+			out.printf("%s is waiting for %s", h.Name, firstLine(h.Blocker))
+		}
+		printLosses(out, "", h.Name, advice.Losses(h))
+	}
+}
+
+// printHostProgress prints a node's state, its phases or with --verbose its steps, and its message.
+func (a *app) printHostProgress(s job.Status, h job.HostStatus) {
+	out := a.stdout
+	out.printf("%s: %s", h.Name, labelHost(s, h))
+	if a.Verbose {
+		printSteps(out, s, h)
+	} else {
+		printPhases(out, s, h)
+	}
+
+	message := firstLine(h.Message)
+	switch stuck := describeStuckDrain(h.Err()); {
+	case stuck != nil:
+		printCause(out, stuck)
+	case h.State.IsFailure() || h.FailedStep != "":
+		printCause(out, splitCause(trimWaiverNotes(h.Message, h.Err())))
+	case h.Idle:
+		out.printParagraph("  %s", describeHostProgress(h))
+	case message != "":
+		out.printParagraph("  %s", message)
+	}
+}
+
+func printPhases(out *console, s job.Status, h job.HostStatus) {
+	checklist := checklistView{out: out}
+	isRunning := h.State == job.HostRunning && s.Owner != ""
+	for _, p := range groupIntoPhases(listBegunSteps(h), phaseTitlesOf(s)) {
+		last := p.steps[len(p.steps)-1]
+		switch {
+		case isRunning && last.outcome == "":
+			out.printLines(checklist.formatRow("", p.title, formatDuration(p.duration(time.Now()))))
+			out.printLines(checklist.formatDetail(last.summary))
+		case p.isWorthShowing():
+			out.printLines(checklist.formatRow(p.outcome(), p.title, p.describeEnd()))
+		}
+		for _, step := range p.steps {
+			checklist.printWarning(h.Name, step, h.FailedStep != "")
+		}
+	}
+}
+
+func printSteps(out *console, s job.Status, h job.HostStatus) {
+	if len(h.Steps) == 0 {
+		return
+	}
+
+	rows := [][]string{{"#", "STEP", "STATE", "MESSAGE"}}
+	for i, step := range h.Steps {
+		label := step.Label()
+		if step.Running {
+			label = labelHostState(s, job.HostRunning)
+		}
+		message := firstLine(cmp.Or(step.Message, step.Summary))
+		if step.ID == h.FailedStep { // the cause follows the table
+			message = step.Summary
+		}
+		rows = append(rows, []string{strconv.Itoa(i + 1), step.ID, label, message})
+	}
+	out.printTable(rows)
+}
+
+// describeOwner returns "" for a job that has ended.
+func describeOwner(s job.Status) string {
+	if s.State != lifecycle.StateOpen || s.Owner != "" {
+		return s.Owner
+	}
+	return joinNonEmpty("; last owner: ", "none", s.LastOwner)
+}
+
+func (a *app) formatClusterAndImage(s job.Status) string {
+	if s.Image == "" {
+		return "Cluster: " + a.site.File.Cluster
+	}
+	return "Cluster: " + a.site.File.Cluster + "; image: " + s.Image
+}

@@ -1,0 +1,109 @@
+package main
+
+import (
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle/fakes/lab"
+)
+
+func envWithSite(file string) func(string) string {
+	return func(name string) string { return map[string]string{siteVariable: file}[name] }
+}
+
+// useSystemSite replaces /etc/ncnctl/site.yaml, and changes to an empty directory.
+func useSystemSite(t *testing.T, file string) {
+	before := systemSite
+	t.Cleanup(func() { systemSite = before })
+	systemSite = file
+	t.Chdir(t.TempDir())
+}
+
+// The order of precedence is --site, $NCNCTL_SITE, ./site.yaml, and the system's site file.
+func TestSiteFileLookup(t *testing.T) {
+	good := startLab(t, lab.Config{Masters: 1, Workers: 1, Storage: 1}).SiteFile()
+	expect := func(want int, envSite string, args ...string) string {
+		t.Helper()
+		var out strings.Builder
+		require.Equal(t, want, run(t.Context(), args, nil, &out, &out, envWithSite(envSite)), "%s", &out)
+		return out.String()
+	}
+
+	// Neither default file exists.
+	useSystemSite(t, filepath.Join(t.TempDir(), "system.yaml"))
+	output := expect(exitRefused, "", "jobs")
+	require.Contains(t, output, localSite)
+	require.Contains(t, output, systemSite)
+	require.Contains(t, expect(exitOK, good, "complete", "--", "show", "ncn-w"), "ncn-w001")
+
+	// Only the system's file exists.
+	useSystemSite(t, good)
+	expect(exitOK, "", "jobs")
+	require.Contains(t, expect(exitOK, "", "complete", "--", "show", "ncn-w"), "ncn-w001")
+	require.Empty(t, expect(exitOK, good, "complete", "--", "--site=missing.yaml", "show", "ncn-w"))
+	expect(exitRefused, "missing.yaml", "jobs")
+	expect(exitRefused, good, "jobs", "--site", "missing.yaml")
+
+	// A local file takes precedence over it, even if the local file is broken.
+	require.NoError(t, os.Symlink("missing.yaml", localSite))
+	expect(exitRefused, "", "jobs")
+	expect(exitOK, good, "jobs")
+	expect(exitOK, "missing.yaml", "jobs", "--site", good)
+}
+
+func TestUnreadableSiteFileSuggestsSudo(t *testing.T) {
+	if os.Geteuid() == 0 {
+		t.Skip("root can read every file")
+	}
+	useSystemSite(t, filepath.Join(t.TempDir(), "system.yaml"))
+	require.NoError(t, os.WriteFile(systemSite, nil, 0))
+	var out strings.Builder
+
+	code := run(t.Context(), []string{"jobs"}, nil, &out, &out, noEnv)
+
+	require.Equal(t, exitRefused, code)
+	require.Contains(t, out.String(), "sudo ncnctl")
+}
+
+func TestInitWritesTheSystemSiteOnlyIfItIsNamed(t *testing.T) {
+	useSystemSite(t, filepath.Join(t.TempDir(), "system.yaml"))
+	useEmptyHome(t)
+	args := []string{"init", "kubernetes"}
+
+	require.Equal(t, exitOK, run(t.Context(), args, nil, io.Discard, io.Discard, noEnv))
+	require.FileExists(t, localSite)
+	require.NoFileExists(t, systemSite)
+
+	require.Equal(t, exitOK, run(t.Context(), args, nil, io.Discard, io.Discard, envWithSite(systemSite)))
+	require.FileExists(t, systemSite)
+}
+
+func TestSuggestedCommandsNameTheSelectedSite(t *testing.T) {
+	a := newApp(globalFlags{}, []string{"nodes"}, nil, io.Discard, io.Discard, envWithSite("prod.yaml"))
+	require.Equal(t, "ncnctl --site prod.yaml jobs", a.formatNcnctlCommand("jobs"))
+	require.Equal(t, "ncnctl --site prod.yaml nodes", a.formatOriginalCommand())
+
+	a = newApp(globalFlags{Site: localSite}, nil, nil, io.Discard, io.Discard, envWithSite("prod.yaml"))
+	require.Equal(t, "ncnctl --site site.yaml jobs", a.formatNcnctlCommand("jobs"))
+}
+
+// In another directory, a command without --site would select the system's site instead.
+func TestSuggestedCommandsNameALocalSiteThatHidesTheSystemSite(t *testing.T) {
+	local := startLab(t, lab.Config{Masters: 1, Workers: 1, Storage: 1}).SiteFile()
+	useSystemSite(t, filepath.Join(t.TempDir(), "system.yaml"))
+	t.Chdir(filepath.Dir(local))
+	suggest := func() string {
+		var stderr strings.Builder
+		run(t.Context(), []string{"show", "no-such-job"}, nil, io.Discard, &stderr, noEnv)
+		return stderr.String()
+	}
+	require.Contains(t, suggest(), "ncnctl jobs")
+
+	require.NoError(t, os.WriteFile(systemSite, nil, 0o600))
+	require.Contains(t, suggest(), "ncnctl --site "+local+" jobs")
+}

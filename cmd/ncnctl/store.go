@@ -1,0 +1,77 @@
+package main
+
+import (
+	"context"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/internal/advice"
+	"github.com/ncnkit/lifecycle/ncn"
+	"github.com/ncnkit/lifecycle/sitefile"
+)
+
+type initStoreCmd struct{}
+
+// Help says when to run the command.
+func (*initStoreCmd) Help() string {
+	return "Run this once for a new site, with the backup store mounted. It writes an ID to the store. " +
+		"Jobs check that ID before they erase or restore a node, so that they notice an unmounted or wrong store.\n\n" +
+		"An existing ID is never changed. The command fails if the store is empty but the site file or the journal " +
+		"already has a store ID.\n\n" + formatExamples("init-store")
+}
+
+// Run gives the store its ID, unless the site is known to have another store.
+func (*initStoreCmd) Run(ctx context.Context, a *app, s *sitefile.Site) error {
+	if s.NCN.Backups == nil {
+		return errNoStore()
+	}
+	id, err := s.NCN.InitBackupStore(ctx)
+	if err != nil {
+		return err
+	}
+
+	err = a.printInOutputFormat(map[string]string{"backupStoreID": id}, func() {
+		a.stdout.printf("%s", formatStorePin(id))
+	})
+	if s.NCN.BackupStoreID == "" {
+		a.stderr.printParagraph(
+			"The backup store has the ID %s. Add the printed line to the site file of each controller.", id)
+	}
+	printAdvice(a.stderr, advice.Next(a.formatNcnctlCommand("doctor")))
+	return err
+}
+
+func errNoStore() error {
+	return lifecycle.Invalid.Errorf("the site keeps no backups: set backups or s3 in the site file")
+}
+
+// formatStorePin returns the line of the site file that pins a store.
+func formatStorePin(id string) string { return "backupStoreID: " + id }
+
+// suggestInitStore returns the command to suggest for [ncn.ErrNewBackupStore].
+func (a *app) suggestInitStore() advice.Command {
+	return advice.Command{
+		Line: a.formatNcnctlCommand("init-store"), Remark: "only for a new site; otherwise mount the site's store",
+	}
+}
+
+// checkBackupStore is the doctor's check of the store. It verifies the store's ID before it writes.
+func checkBackupStore(ctx context.Context, s *ncn.Site, writes bool) error {
+	id, err := s.CheckBackupStore(ctx)
+	if err != nil {
+		return err
+	}
+	if writes {
+		err = backup.CheckStoreRoundTrip(ctx, s.Backups)
+	} else {
+		_, err = s.Backups.List(ctx, "ncn-backups/doctor/")
+	}
+	if err != nil {
+		return err
+	}
+
+	if s.BackupStoreID == "" {
+		return doctorWarning("a new journal would accept any store; add this to the site file: " + formatStorePin(id))
+	}
+	return nil
+}

@@ -1,6 +1,0 @@
-package api
-
-// Route and Contracts let tests visit every route.
-type Route = route
-
-func (s *Server) Contracts() []contract { return s.contracts() }

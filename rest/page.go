@@ -1,0 +1,22 @@
+package rest
+
+import (
+	"embed"
+	"net/http"
+)
+
+//go:embed page
+var pageFiles embed.FS
+
+// pagePolicy is the page's Content Security Policy. The page may load only its own files and
+// connect only to its own server, and can never interpret text as HTML.
+const pagePolicy = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; " +
+	"base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'"
+
+func newEmbeddedFileHandler(name, mediaType string) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Content-Type", mediaType+"; charset=utf-8")
+		w.Header().Set("Content-Security-Policy", pagePolicy)
+		http.ServeFileFS(w, r, pageFiles, "page/"+name)
+	}
+}
