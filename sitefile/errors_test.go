@@ -10,6 +10,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"sigs.k8s.io/yaml"
+
+	"github.com/ncnkit/lifecycle/internal/sitetemplate"
 )
 
 // sixLines is a valid site file. The mistakes are appended to it, so they start at line 7.
@@ -144,7 +146,7 @@ func FuzzSiteFile(f *testing.F) {
 		f.Add(sixLines + m.text)
 	}
 	for _, kind := range []string{"csm", "kubernetes", "netboot", "slurm"} {
-		text, err := Template(kind, "lab")
+		text, err := sitetemplate.Render(kind, "lab")
 		require.NoError(f, err)
 		f.Add(string(text))
 	}

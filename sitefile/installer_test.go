@@ -297,23 +297,3 @@ func TestNodeThatNoActionJoinsIsNotErased(t *testing.T) {
 	fakeSite.Platform, fakeSite.Actions = s.NCN.Platform, s.NCN.Actions
 	require.NoError(t, refusal(ncn.OpRebuild, "master1"))
 }
-
-func TestMoveTakesTheBootDir(t *testing.T) {
-	dir, _ := newBootDir(t)
-	s, err := loadInstallerSite(t, dir, "nodes: {ncn-m002: {role: master}}")
-	require.NoError(t, err)
-	s.NCN.Exec = localShell{}
-	s.NCN.Kube = fakes.NewCluster(t, fakes.Layout{Masters: 3}).Kube()
-	there := filepath.Join(t.TempDir(), "there")
-
-	require.NoError(t, s.MoveStateToNode(t.Context(), "ncn-m002", there))
-	require.Equal(t, filepath.Join(dir, "boot"), s.File.Installer.Netboot.Root)
-	require.NoError(t, os.RemoveAll(filepath.Join(dir, "boot")))
-
-	moved, err := sitefile.Load(filepath.Join(there, sitefile.MovedSiteFile))
-	require.NoError(t, err)
-	defer moved.Close()
-	findings, err := moved.LintNetboot(t.Context())
-	require.NoError(t, err)
-	require.Empty(t, findings)
-}

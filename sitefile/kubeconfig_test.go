@@ -13,6 +13,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/sitetemplate"
 	"github.com/ncnkit/lifecycle/sitefile"
 )
 
@@ -54,7 +55,7 @@ func inlineCA(bundle string) string {
 
 // generateSiteFile writes etc/site.yaml, and returns its content.
 func generateSiteFile(t *testing.T, kind string) (f sitefile.File) {
-	require.NoError(t, sitefile.WriteTemplateFile("etc/site.yaml", kind, "staging"))
+	require.NoError(t, sitetemplate.WriteFile("etc/site.yaml", kind, "staging"))
 	text, err := os.ReadFile("etc/site.yaml")
 	require.NoError(t, err)
 	require.NoError(t, yaml.UnmarshalStrict(text, &f))
@@ -107,12 +108,12 @@ func TestNoFileIsGeneratedWhileKubectlUsesAnotherClusterThanTheNamedOne(t *testi
 	writeFile(t, "first", formatKubeconfig(firstServer, "production-admin", "production"))
 	writeFile(t, "second", formatKubeconfig(secondServer, "staging"))
 
-	err := sitefile.WriteTemplateFile("site.yaml", "kubernetes", "staging")
+	err := sitetemplate.WriteFile("site.yaml", "kubernetes", "staging")
 
 	require.ErrorIs(t, err, lifecycle.Invalid)
 	require.ErrorContains(t, err, "kubectl config use-context staging")
 	require.NoFileExists(t, "site.yaml")
-	require.NoError(t, sitefile.WriteTemplateFile("site.yaml", "kubernetes", "production"),
+	require.NoError(t, sitetemplate.WriteFile("site.yaml", "kubernetes", "production"),
 		"that context leads to the same cluster as the current one")
 }
 
@@ -132,10 +133,10 @@ func TestNoFileIsGeneratedForAnUnusableKubeconfig(t *testing.T) {
 			writeFile(t, "first", files[0])
 			writeFile(t, "second", files[1])
 
-			require.ErrorIs(t, sitefile.WriteTemplateFile("site.yaml", "kubernetes", "a"), lifecycle.Invalid)
+			require.ErrorIs(t, sitetemplate.WriteFile("site.yaml", "kubernetes", "a"), lifecycle.Invalid)
 
 			require.NoFileExists(t, "site.yaml")
-			require.NoError(t, sitefile.WriteTemplateFile("site.yaml", "slurm", "a"), "Slurm needs no kubeconfig")
+			require.NoError(t, sitetemplate.WriteFile("site.yaml", "slurm", "a"), "Slurm needs no kubeconfig")
 		})
 	}
 }
@@ -234,7 +235,7 @@ func TestClusterIsNamedAfterTheContextByDefault(t *testing.T) {
 			useEmptyHome(t)
 			writeFile(t, ".kube/config", formatKubeconfig(firstServer, context))
 
-			require.NoError(t, sitefile.WriteTemplateFile("site.yaml", "kubernetes", ""))
+			require.NoError(t, sitetemplate.WriteFile("site.yaml", "kubernetes", ""))
 
 			s, err := sitefile.Load("site.yaml")
 			require.NoError(t, err)

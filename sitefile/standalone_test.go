@@ -4,14 +4,11 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes/lab"
-	"github.com/ncnkit/lifecycle/job"
-	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/sitefile"
 )
@@ -135,27 +132,4 @@ func TestStandaloneHostsBesideKubernetes(t *testing.T) {
 			require.Empty(t, l.Cluster().Calls())
 		})
 	}
-}
-
-func TestLockFileSurvivesPruningAndAMove(t *testing.T) {
-	ctx := t.Context()
-	l, err := lab.Start(ctx, lab.Config{Dir: t.TempDir(), Standalone: 2, Speed: 1000})
-	require.NoError(t, err)
-	defer l.Close()
-	s, err := sitefile.Load(l.SiteFile())
-	require.NoError(t, err)
-	defer s.Close()
-	require.NoError(t, ncn.Reboot(ctx, s.NCN.Host("host1")))
-	require.NoError(t, ncn.PowerOff(ctx, s.NCN.Host("host1")))
-
-	pruned, err := journal.Prune(ctx, s.Journal, time.Now().Add(time.Hour))
-	require.NoError(t, err)
-	require.NoError(t, s.MoveStateToNode(ctx, "host2", "/var/lib/ncnctl"))
-
-	require.NotEmpty(t, pruned)
-	_, err = s.Jobs().List(ctx, job.Filter{})
-	require.NoError(t, err)
-	moved, err := l.Cluster().Machine("host2").ReadFile("/var/lib/ncnctl/journal/maintenance-locks.json")
-	require.NoError(t, err)
-	require.Contains(t, string(moved), "host1")
 }

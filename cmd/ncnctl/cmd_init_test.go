@@ -15,10 +15,10 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/lab"
 	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
+	"github.com/ncnkit/lifecycle/internal/sitetemplate"
 	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/csm"
-	"github.com/ncnkit/lifecycle/sitefile"
 )
 
 // initSecuredLab starts a secured lab whose site file is that of "ncnctl init", with the lab's
@@ -154,7 +154,7 @@ func TestFirstMasterWithABMCOnTheSiteNetwork(t *testing.T) {
 
 	data := map[string]string{"username": login.Username, "password": login.Password.Reveal()}
 	require.NoError(t, l.SetSecret("default", "ncn-m001-bmc", data))
-	text, err := sitefile.Template("csm", "eniac")
+	text, err := sitetemplate.Render("csm", "eniac")
 	require.NoError(t, err)
 	commentedLine := regexp.MustCompile(`(?m)^  ( *)#(\w.*\(m001\))$`)
 	text, err = l.RewriteSiteFile(commentedLine.ReplaceAll(text, []byte("  $1$2")))

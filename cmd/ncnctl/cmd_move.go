@@ -28,7 +28,7 @@ func (*moveCmd) Help() string {
 // Run moves the controller and prints how to continue with the open jobs.
 func (c *moveCmd) Run(ctx context.Context, a *app, s *sitefile.Site) error {
 	dir := cmp.Or(c.Dir, path.Join("/var/lib/ncnctl", s.File.Cluster))
-	err := s.MoveStateToNode(ctx, c.Node, dir)
+	err := moveStateToNode(ctx, s, c.Node, dir)
 	if errors.Is(err, lifecycle.Unknown) { // an interrupted move can be repeated
 		return errorWithAdvice(err, a.formatOriginalCommand())
 	}
@@ -50,7 +50,7 @@ func (c *moveCmd) adviseAfterMove(ctx context.Context, s *sitefile.Site, dir str
 	case in == nil:
 	case in.Netboot != nil:
 		const hint = "before a rebuild, point installer.netboot.url in the moved %s, and DHCP, at %s"
-		help.Hints = []string{fmt.Sprintf(hint, sitefile.MovedSiteFile, c.Node)}
+		help.Hints = []string{fmt.Sprintf(hint, movedSiteFile, c.Node)}
 	default:
 		help.Hints = []string{"before a rebuild, install the programs of installer.commands on " + c.Node}
 	}
@@ -66,7 +66,7 @@ func (c *moveCmd) adviseAfterMove(ctx context.Context, s *sitefile.Site, dir str
 // moved.
 func formatSSHNcnctlCommand(node, dir string, args ...string) string {
 	list := []string{"ssh", "-t", node, "ncnctl", "--site"}
-	for _, w := range append([]string{path.Join(dir, sitefile.MovedSiteFile)}, args...) {
+	for _, w := range append([]string{path.Join(dir, movedSiteFile)}, args...) {
 		list = append(list, shellJoin([]string{w})) // the remote shell splits the words again
 	}
 	return shellJoin(list)

@@ -13,8 +13,8 @@ import (
 	"github.com/ncnkit/lifecycle/backup/dirstore"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/fakeetcd"
+	"github.com/ncnkit/lifecycle/internal/sitetemplate"
 	"github.com/ncnkit/lifecycle/kube"
-	"github.com/ncnkit/lifecycle/sitefile"
 )
 
 // The sources named in this file are in github.com/Cray-HPE: docs-csm (release/1.2, 1.4 and 1.6),
@@ -156,7 +156,7 @@ func (l *Lab) writeMasterFilesAndRenderSite(knownHosts []byte) ([]byte, error) {
 		}
 	}
 
-	text, err := sitefile.Template("csm", "lab")
+	text, err := sitetemplate.Render("csm", "lab")
 	if err != nil {
 		return nil, err
 	}

@@ -29,7 +29,7 @@ func uncheckedClusters() map[string]string {
 		"examples/guides/extending_test.go TestInstallerConformance":  suite,
 		"examples/guides/upgrade_test.go TestFakesCatchAMissingDrain": judges,
 		"internal/test/crowdtest/sim_test.go newSimulation":           judges,
-		"sitefile/move_test.go Run":                                   noScenario,
+		"cmd/ncnctl/cmd_move_test.go Run":                             noScenario,
 		"examples/upgrade/main_test.go TestFakesCatchAnUnsafeVariant": judges,
 		"internal/test/apitest/zero_test.go newValidArguments":        noScenario,
 		"internal/test/compattest/resume_test.go newComputeUpgrade":   noScenario,

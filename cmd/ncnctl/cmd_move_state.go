@@ -1,4 +1,4 @@
-package sitefile
+package main
 
 import (
 	"archive/tar"
@@ -23,23 +23,24 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
+	"github.com/ncnkit/lifecycle/sitefile"
 )
 
 //go:embed move.sh
 var moveScript string
 
-// MovedSiteFile is the name of the site file in the directory that [Site.MoveStateToNode] makes.
-const MovedSiteFile = "site.yaml"
+// movedSiteFile is the name of the site file in the directory that moveStateToNode makes.
+const movedSiteFile = "site.yaml"
 
-// MoveStateToNode hands the controller's state over to another node, over SSH: the journal with its
+// moveStateToNode hands the controller's state over to another node, over SSH: the journal with its
 // jobs, the known hosts, a local backup store with its ID and permits, downloads, the directories
-// of [Netboot], credentials and keys. They arrive in the new directory dir, an absolute path, with
-// a site file that names them. Only the SSH user can read that directory.
+// of netboot, credentials and keys. They arrive in the new directory dir, an absolute path, with a
+// site file that names them. Only the SSH user can read that directory.
 //
 // The local files are kept, but the local journal rejects all further work. See [journal.Dir.Move],
 // which also describes the errors. An interrupted move can be repeated. A journal in etcd is
 // rejected as Invalid.
-func (s *Site) MoveStateToNode(ctx context.Context, node, dir string) error {
+func moveStateToNode(ctx context.Context, s *sitefile.Site, node, dir string) error {
 	local, isDir := s.Journal.(*journal.Dir)
 	if !isDir {
 		return lifecycle.Invalid.Errorf("the journal is in etcd, and needs no move; " +
@@ -65,16 +66,16 @@ func (s *Site) MoveStateToNode(ctx context.Context, node, dir string) error {
 	}
 
 	return local.Move(ctx, to.Name+":"+dir, func(ctx context.Context, began time.Time) error {
-		return s.sendSiteFiles(ctx, to, dir, began)
+		return sendSiteFiles(ctx, s.File, to, dir, began)
 	})
 }
 
 // sendSiteFiles streams the site's local files to move.sh on the node, which unpacks them into dir.
-func (s *Site) sendSiteFiles(ctx context.Context, to ncn.Host, dir string, began time.Time) error {
+func sendSiteFiles(ctx context.Context, f sitefile.File, to ncn.Host, dir string, began time.Time) error {
 	r, w := io.Pipe()
 	packed := make(chan error, 1)
 	go func() {
-		err := s.File.writeSiteFilesTar(w, dir+".incoming", began)
+		err := writeSiteFilesTar(w, f, dir+".incoming", began)
 		_ = w.Close() // the script notices an archive without its last member
 		packed <- err
 	}()
@@ -95,7 +96,7 @@ func (s *Site) sendSiteFiles(ctx context.Context, to ncn.Host, dir string, began
 }
 
 // writeSiteFilesTar writes the site's local files as a tar archive of the directory dir.
-func (f File) writeSiteFilesTar(w io.Writer, dir string, began time.Time) error {
+func writeSiteFilesTar(w io.Writer, f sitefile.File, dir string, began time.Time) error {
 	a := checksumArchive{tar: tar.NewWriter(w), dir: strings.TrimPrefix(dir, "/"), time: began}
 	if f.Vault != nil {
 		f.Vault = new(*f.Vault) // copy, because its paths are rewritten below
@@ -124,7 +125,7 @@ func (f File) writeSiteFilesTar(w io.Writer, dir string, began time.Time) error 
 	}
 	// The timestamp makes the checksums of each move unique.
 	text = fmt.Appendf(nil, "# Moved here at %s.\n%s", began.Format(time.RFC3339Nano), text)
-	if err := a.addText(MovedSiteFile, text); err != nil {
+	if err := a.addText(movedSiteFile, text); err != nil {
 		return err
 	}
 	return errors.Join(a.addText("SHA256SUMS", bytes.Clone(a.sums)), a.tar.Close())

@@ -1,4 +1,4 @@
-package sitefile_test
+package main
 
 import (
 	"bytes"
@@ -9,12 +9,17 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/lab"
+	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/journal"
+	"github.com/ncnkit/lifecycle/ncn"
+	"github.com/ncnkit/lifecycle/ncn/netboot"
 	"github.com/ncnkit/lifecycle/sitefile"
 )
 
@@ -50,16 +55,29 @@ func (l localShell) Run(ctx context.Context, node lifecycle.Node, c lifecycle.Co
 func (localShell) SetHostKeys(context.Context, lifecycle.Node, []string) error { return nil }
 func (localShell) JumpHostBootIDs(context.Context) []string                    { return nil }
 
+// writeFileIn writes a private file beneath dir, and creates its directory.
+func writeFileIn(t *testing.T, dir, name, text string) {
+	path := filepath.Join(dir, name)
+	require.NoError(t, os.MkdirAll(filepath.Dir(path), 0o700))
+	require.NoError(t, os.WriteFile(path, []byte(text), 0o600))
+}
+
+// loadSiteIn loads the site.yaml in dir.
+func loadSiteIn(t *testing.T, dir string) *sitefile.Site {
+	s, err := sitefile.Load(filepath.Join(dir, "site.yaml"))
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, s.Close()) })
+	return s
+}
+
 func TestMoveLeavesOneCopyInUse(t *testing.T) {
 	here, there := t.TempDir(), filepath.Join(t.TempDir(), "new place")
-	write := func(dir, name, text string) { writeFile(t, filepath.Join(dir, name), text) }
-	write(here, "site.yaml",
+	writeFileIn(t, here, "site.yaml",
 		"{cluster: c, inventory: kubernetes, kubeconfig: k, journal: j, backups: b, ssh: {key: id, knownHosts: kh}}")
-	write(here, "kh", "old keys")
-	write(here, "b/n1/files.tar", "precious")
+	writeFileIn(t, here, "kh", "old keys")
+	writeFileIn(t, here, "b/n1/files.tar", "precious")
 	load := func(dir string) *sitefile.Site {
-		s, err := sitefile.Load(filepath.Join(dir, sitefile.MovedSiteFile))
-		require.NoError(t, err)
+		s := loadSiteIn(t, dir)
 		s.NCN.Inventory = fakes.NewCluster(t, fakes.Layout{Masters: 3}).Site().Inventory
 		return s
 	}
@@ -67,7 +85,7 @@ func TestMoveLeavesOneCopyInUse(t *testing.T) {
 		s := load(from)
 		s.NCN.Exec = shell
 		s.NCN.Kube = nil
-		return s.MoveStateToNode(t.Context(), "ncn-m002", to)
+		return moveStateToNode(t.Context(), s, "ncn-m002", to)
 	}
 
 	// If the archive is truncated or corrupted in transit, the original stays in use.
@@ -85,7 +103,7 @@ func TestMoveLeavesOneCopyInUse(t *testing.T) {
 	// If the response is lost, the original is retired. A retry must not overwrite the copy.
 	require.ErrorIs(t, move(here, there, localShell{loseResponse: true}), lifecycle.Unknown)
 	require.ErrorAs(t, load(here).Journal.(*journal.Dir).CheckNotMoved(), new(*journal.MovedError))
-	write(there, "known_hosts", "new keys")
+	writeFileIn(t, there, "known_hosts", "new keys")
 	require.NoError(t, move(here, there, localShell{}))
 	moved := load(there)
 	require.NoError(t, moved.Journal.(*journal.Dir).CheckNotMoved())
@@ -105,11 +123,54 @@ func TestMoveLeavesOneCopyInUse(t *testing.T) {
 }
 
 func TestJournalInEtcdIsNotMoved(t *testing.T) {
-	const text = `{cluster: c, inventory: kubernetes, kubeconfig: k, ssh: {key: id, knownHosts: kh},
-  journalEtcd: {endpoints: ["http://127.0.0.1:1"]}}`
-	s, err := loadText(t, filepath.Join(t.TempDir(), "site.yaml"), text)
-	require.NoError(t, err)
+	dir := t.TempDir()
+	writeFileIn(t, dir, "site.yaml", `{cluster: c, inventory: kubernetes, kubeconfig: k, ssh: {key: id, knownHosts: kh},
+  journalEtcd: {endpoints: ["http://127.0.0.1:1"]}}`)
+	s := loadSiteIn(t, dir)
 	s.NCN.Inventory = fakes.NewCluster(t, fakes.Layout{Masters: 3}).Site().Inventory
 
-	require.ErrorIs(t, s.MoveStateToNode(t.Context(), "ncn-m002", "/var/lib/ncnctl"), lifecycle.Invalid)
+	require.ErrorIs(t, moveStateToNode(t.Context(), s, "ncn-m002", "/var/lib/ncnctl"), lifecycle.Invalid)
+}
+
+func TestMoveTakesTheBootDir(t *testing.T) {
+	here, there := t.TempDir(), filepath.Join(t.TempDir(), "there")
+	templates, err := netboot.Templates("fai")
+	require.NoError(t, err)
+	require.NoError(t, os.CopyFS(filepath.Join(here, "boot"), templates))
+	for _, ending := range []string{"linux", "initrd", "squashfs", "base.tar.zst"} {
+		writeFileIn(t, here, "boot/kickstarts/debian-12."+ending, "content")
+	}
+	writeFileIn(t, here, "site.yaml", `{cluster: c, inventory: file, kubeconfig: k, journal: j, backups: b,
+  ssh: {key: id, knownHosts: kh}, nodes: {ncn-m002: {role: master}}, bmcs: {networkFirst: true},
+  installer: {join: kubeadm, netboot: {url: "http://10.77.0.1:8080", root: boot, image: debian/12, ownLogin: true}}}`)
+	s := loadSiteIn(t, here)
+	s.NCN.Exec = localShell{}
+	s.NCN.Kube = fakes.NewCluster(t, fakes.Layout{Masters: 3}).Kube()
+
+	require.NoError(t, moveStateToNode(t.Context(), s, "ncn-m002", there))
+
+	require.Equal(t, filepath.Join(here, "boot"), s.File.Installer.Netboot.Root)
+	require.NoError(t, os.RemoveAll(filepath.Join(here, "boot")))
+	findings, err := loadSiteIn(t, there).LintNetboot(t.Context())
+	require.NoError(t, err)
+	require.Empty(t, findings)
+}
+
+func TestLockFileSurvivesPruningAndAMove(t *testing.T) {
+	ctx := t.Context()
+	l := startLab(t, lab.Config{Standalone: 2})
+	s := loadSite(t, l)
+	require.NoError(t, ncn.Reboot(ctx, s.NCN.Host("host1")))
+	require.NoError(t, ncn.PowerOff(ctx, s.NCN.Host("host1")))
+
+	pruned, err := journal.Prune(ctx, s.Journal, time.Now().Add(time.Hour))
+	require.NoError(t, err)
+	require.NoError(t, moveStateToNode(ctx, s, "host2", "/var/lib/ncnctl"))
+
+	require.NotEmpty(t, pruned)
+	_, err = s.Jobs().List(ctx, job.Filter{})
+	require.NoError(t, err)
+	moved, err := l.Cluster().Machine("host2").ReadFile("/var/lib/ncnctl/journal/maintenance-locks.json")
+	require.NoError(t, err)
+	require.Contains(t, string(moved), "host1")
 }

@@ -1,8 +1,9 @@
-package sitefile
+// Package sitetemplate writes the commented site files that "ncnctl init" and the lab start from.
+// Its tests are in package sitefile, which must be able to load each file.
+package sitetemplate
 
 import (
 	"bytes"
-	"cmp"
 	"embed"
 	"errors"
 	"io/fs"
@@ -10,10 +11,8 @@ import (
 	"path/filepath"
 	"regexp"
 	"strconv"
-	"strings"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/kube/kubeclient"
 )
 
 // In a template, "# " begins a comment, and "#" without a space disables an optional key.
@@ -23,7 +22,7 @@ var templates embed.FS
 
 var clusterName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]*$`)
 
-// Template returns a commented site file with the defaults of a kind of cluster: "csm",
+// Render returns a commented site file with the defaults of a kind of cluster: "csm",
 // "kubernetes", "netboot" (Kubernetes with an installer), "slurm" or "ssh" (standalone hosts).
 //
 // Only "ssh" takes hosts, and it needs at least one. Each is [USER@]HOST[:PORT], and may contain
@@ -31,7 +30,7 @@ var clusterName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]*$`)
 //
 // Another kind, a cluster's name that is not one word, and a malformed or repeated host are
 // Invalid.
-func Template(kind, cluster string, hosts ...string) ([]byte, error) {
+func Render(kind, cluster string, hosts ...string) ([]byte, error) {
 	text, err := templates.ReadFile("templates/" + kind + ".yaml")
 	if err != nil {
 		return nil, lifecycle.Invalid.Errorf("unknown kind of cluster %q: use csm, kubernetes, netboot, slurm or ssh",
@@ -52,18 +51,18 @@ func Template(kind, cluster string, hosts ...string) ([]byte, error) {
 	return text, nil
 }
 
-// WriteTemplateFile writes a [Template] to a new file and creates its directory. An existing file
+// WriteFile writes the result of [Render] to a new file and creates its directory. An existing file
 // is not overwritten; the error is a Conflict.
 //
 // If the kind has a kubeconfig, the file names the cluster that kubectl uses now: its kubeconfig,
 // its context and its identity. Without a kubeconfig, those keys keep the template's defaults.
 //
 // An empty cluster defaults to the name in kubectl's context, or else to the kind.
-func WriteTemplateFile(path, kind, cluster string, hosts ...string) error {
+func WriteFile(path, kind, cluster string, hosts ...string) error {
 	if cluster == "" {
 		cluster = suggestClusterName(kind)
 	}
-	text, err := Template(kind, cluster, hosts...)
+	text, err := Render(kind, cluster, hosts...)
 	if err != nil {
 		return err
 	}
@@ -91,46 +90,6 @@ func writeNewFile(path string, text []byte) error {
 		return lifecycle.Unavailable.Errorf("%w", errors.Join(err, os.Remove(path)))
 	}
 	return nil
-}
-
-// suggestClusterName returns "prod" for contexts such as admin@prod and arn:aws:eks:…:cluster/prod.
-func suggestClusterName(kind string) string {
-	_, context, _ := findKubectlConfig("") // recordKubeCluster reports the error
-	name := context[strings.LastIndexAny(context, "@/")+1:]
-	usesKubectl := kind == "kubernetes" || kind == "netboot"
-	if usesKubectl && clusterName.MatchString(name) {
-		return name
-	}
-	return kind
-}
-
-var kubeconfigLine = regexp.MustCompile(`(?m)^kubeconfig: (.*)$`)
-
-// recordKubeCluster sets the keys of a template that name its Kubernetes cluster.
-func recordKubeCluster(text []byte, cluster string) ([]byte, error) {
-	line := kubeconfigLine.FindSubmatch(text)
-	if line == nil {
-		return text, nil
-	}
-
-	path, context, err := findKubectlConfig(cluster)
-	if err != nil {
-		return nil, err
-	}
-	if path != "" {
-		text = setKey(text, "kubeconfig", path)
-	}
-
-	// The template's own path may be usable, such as admin.conf on a CSM master.
-	id, err := kubeclient.ReadIdentity(kubeclient.Config{Kubeconfig: cmp.Or(path, string(line[1])), Context: context})
-	if err != nil && context != "" {
-		return nil, lifecycle.Invalid.Errorf("%s: %w; repair it, or set KUBECONFIG to another file", path, err)
-	}
-	if err == nil {
-		text = setKey(text, "kubeContext", id.Context)
-		text = setKey(text, "kubeIdentity", listKubeIdentities(id)[0])
-	}
-	return text, nil
 }
 
 // setKey replaces the value of a top-level key in a template, and enables the key.

@@ -1,4 +1,4 @@
-package sitefile
+package sitetemplate
 
 import (
 	"bytes"

@@ -1,4 +1,4 @@
-package sitefile
+package main
 
 import (
 	"bytes"
@@ -9,8 +9,10 @@ import (
 	"net"
 	"os"
 	"os/user"
+	"path/filepath"
 	"regexp"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -21,6 +23,7 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/ncn/sshrun"
+	"github.com/ncnkit/lifecycle/sitefile"
 )
 
 const (
@@ -31,37 +34,43 @@ const (
 	discoveryTimeout = 15 * time.Second
 )
 
-// LoginOverrides are settings that [RecordLogin] uses instead of searching for them.
-type LoginOverrides struct{ User, Key, KnownHosts string }
+// loginOverrides are settings that discoverLogin uses instead of searching for them.
+type loginOverrides struct{ User, Key, KnownHosts string }
 
-// Login holds the SSH settings that [RecordLogin] wrote, and the result of testing them.
-type Login struct {
-	SSH
+// sshSettings are the keys that init sets in the site file's section ssh: see [sitefile.SSH].
+type sshSettings struct {
+	Config, User, Key, KnownHosts string
+	Sudo, Agent                   bool
+}
+
+// sshLogin holds the SSH settings that discoverLogin wrote, and the result of testing them.
+type sshLogin struct {
+	sshSettings
 	Node      string // accepted the login; empty if no node did
 	Err       error  // why the login, or sudo on Node, could not be verified
 	ConfigErr error  // why ~/.ssh/config is not used, although it exists
 }
 
-// RecordLogin writes the SSH settings that the ssh command would use into a file from
-// [WriteTemplateFile] of the kind kubernetes, netboot or ssh. To choose between keys and to find
-// out whether sudo is needed, it logs in to a few nodes whose host keys are known. If no login
-// succeeds, it writes the most likely settings, and [Login.Err] has the reason.
-func RecordLogin(ctx context.Context, path string, given LoginOverrides) (Login, error) {
-	s, err := Load(path)
+// discoverLogin writes the SSH settings that the ssh command would use into a file from
+// [sitetemplate.WriteFile] of the kind kubernetes, netboot or ssh. To choose between keys and to
+// find out whether sudo is needed, it logs in to a few nodes whose host keys are known. If no login
+// succeeds, it writes the most likely settings, and the field Err has the reason.
+func discoverLogin(ctx context.Context, path string, given loginOverrides) (sshLogin, error) {
+	s, err := sitefile.Load(path)
 	if err != nil {
-		return Login{}, err
+		return sshLogin{}, err
 	}
 	defer s.Close()
 	if user := s.File.SSH.User; user != "" && given.User != "" && given.User != user {
-		return Login{}, lifecycle.Invalid.Errorf("the SSH user of these nodes is %s, so it cannot be set to %s",
+		return sshLogin{}, lifecycle.Invalid.Errorf("the SSH user of these nodes is %s, so it cannot be set to %s",
 			user, given.User)
 	}
 
-	nodes, listErr := s.listNodesToTest(ctx)
+	nodes, listErr := listNodesToTest(ctx, s)
 	agentKeys := listAgentKeys(ctx)
 
 	// Start with the most likely settings.
-	l := Login{SSH: SSH{
+	l := sshLogin{sshSettings: sshSettings{
 		User: cmp.Or(given.User, s.File.SSH.User), KnownHosts: cmp.Or(given.KnownHosts, "~/.ssh/known_hosts"),
 	}}
 	users := l.chooseUser(nodes)
@@ -86,7 +95,7 @@ func RecordLogin(ctx context.Context, path string, given LoginOverrides) (Login,
 		l.tryKeys(ctx, nodes, keys, users)
 	}
 	if err := ctx.Err(); err != nil {
-		return Login{}, err
+		return sshLogin{}, err
 	}
 
 	if l.Node == "" && !l.Agent && !isUsableKey(l.Key, nil) {
@@ -95,7 +104,7 @@ func RecordLogin(ctx context.Context, path string, given LoginOverrides) (Login,
 
 	text, err := os.ReadFile(path)
 	if err != nil {
-		return Login{}, err
+		return sshLogin{}, err
 	}
 	// netboot authorizes this key for root on new systems, so do not guess among several keys.
 	if l.Key == "" && len(agentKeys) == 1 {
@@ -106,7 +115,7 @@ func RecordLogin(ctx context.Context, path string, given LoginOverrides) (Login,
 }
 
 // listNodesToTest asks Kubernetes if there is one, because netboot's template has only examples.
-func (s *Site) listNodesToTest(ctx context.Context) ([]lifecycle.Node, error) {
+func listNodesToTest(ctx context.Context, s *sitefile.Site) ([]lifecycle.Node, error) {
 	if s.NCN.Kube == nil {
 		return s.NCN.Inventory.Nodes(ctx)
 	}
@@ -121,7 +130,7 @@ func (s *Site) listNodesToTest(ctx context.Context) ([]lifecycle.Node, error) {
 
 // chooseUser sets Config if that file is usable, and User if all nodes have the same one. It
 // returns the distinct users.
-func (l *Login) chooseUser(nodes []lifecycle.Node) (users []string) {
+func (l *sshLogin) chooseUser(nodes []lifecycle.Node) (users []string) {
 	l.Config = findFirstFile([]string{userSSHConfig})
 	runner := l.newRunner()
 	defer func() { _ = runner.Close() }()
@@ -151,8 +160,8 @@ func (l *Login) chooseUser(nodes []lifecycle.Node) (users []string) {
 }
 
 // tryKeys sets Key to the first key that a node accepts, and corrects Sudo.
-func (l *Login) tryKeys(ctx context.Context, nodes []lifecycle.Node, keys, users []string) {
-	attempt := l.SSH
+func (l *sshLogin) tryKeys(ctx context.Context, nodes []lifecycle.Node, keys, users []string) {
+	attempt := l.sshSettings
 	attempt.Sudo = false
 	for _, key := range keys {
 		attempt.Key = key
@@ -177,7 +186,7 @@ func (l *Login) tryKeys(ctx context.Context, nodes []lifecycle.Node, keys, users
 }
 
 // expectKeyLater chooses settings that start to work after ssh-add, without a new site file.
-func (l *Login) expectKeyLater() {
+func (l *sshLogin) expectKeyLater() {
 	l.Agent = true
 	if l.Key+l.Config+os.Getenv("SSH_AUTH_SOCK") == "" { // the file would not load
 		l.Key = cmp.Or(findFirstFile(defaultKeys()), defaultKeys()[0])
@@ -189,7 +198,7 @@ func (l *Login) expectKeyLater() {
 
 // logInToAny returns the first node that accepts the login, with an error if commands do not run as
 // root there. If there is none, a refused login takes precedence over other errors.
-func (s SSH) logInToAny(ctx context.Context, nodes []lifecycle.Node) (node string, err error) {
+func (s sshSettings) logInToAny(ctx context.Context, nodes []lifecycle.Node) (node string, err error) {
 	runner := s.newRunner()
 	defer func() { _ = runner.Close() }()
 	ctx, cancel := context.WithTimeout(ctx, discoveryTimeout)
@@ -228,15 +237,29 @@ func needsSudo(err error) bool {
 	return ok && slices.Contains(option.Options, "Config.Sudo")
 }
 
-func (s SSH) newRunner() *sshrun.Runner {
-	for _, path := range []*string{&s.Key, &s.Config, &s.KnownHosts} {
-		*path, _ = expandHome(*path) // Load has found the home directory
+func (s sshSettings) newRunner() *sshrun.Runner {
+	cfg := sshrun.Config{
+		User: s.User, Sudo: s.Sudo,
+		ConfigFile: expandHome(s.Config), KeyFile: expandHome(s.Key), KnownHosts: expandHome(s.KnownHosts),
 	}
-	return sshrun.New(s.runnerConfig(nil, nil))
+	if s.Agent {
+		cfg.AgentSocket = os.Getenv("SSH_AUTH_SOCK")
+	}
+	return sshrun.New(cfg)
+}
+
+// expandHome replaces a leading ~/ with the user's home directory.
+func expandHome(path string) string {
+	inHome, isInHome := strings.CutPrefix(path, "~/")
+	if !isInHome {
+		return path
+	}
+	home, _ := os.UserHomeDir() // without one, sitefile.Load has already rejected the template
+	return filepath.Join(home, inHome)
 }
 
 // fillTemplate sets the keys of a template's section ssh, and disables those without a value.
-func (s SSH) fillTemplate(text []byte) []byte {
+func (s sshSettings) fillTemplate(text []byte) []byte {
 	values := map[string]any{
 		"key": s.Key, "knownHosts": s.KnownHosts, "config": s.Config, "user": s.User, "sudo": s.Sudo, "agent": s.Agent,
 	}
@@ -276,8 +299,7 @@ func listDefaultKeys(inAgent []*agent.Key) []string {
 
 // isUsableKey reports whether a private key file needs no passphrase, or is in the agent.
 func isUsableKey(name string, inAgent []*agent.Key) bool {
-	path, _ := expandHome(name)
-	text, _ := os.ReadFile(path)
+	text, _ := os.ReadFile(expandHome(name))
 	_, err := ssh.ParsePrivateKey(text)
 	if encrypted, ok := errors.AsType[*ssh.PassphraseMissingError](err); ok && encrypted.PublicKey != nil {
 		public := encrypted.PublicKey.Marshal()
@@ -289,8 +311,7 @@ func isUsableKey(name string, inAgent []*agent.Key) bool {
 // findFirstFile returns the first of the names that exists, or "".
 func findFirstFile(names []string) string {
 	for _, name := range names {
-		path, _ := expandHome(name)
-		if _, err := os.Stat(path); err == nil {
+		if _, err := os.Stat(expandHome(name)); err == nil {
 			return name
 		}
 	}
