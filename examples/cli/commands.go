@@ -1,0 +1,147 @@
+package main
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/crus"
+	"github.com/ncnkit/lifecycle/etcd"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn"
+	"github.com/ncnkit/lifecycle/power"
+)
+
+type command struct {
+	args []string // the names of the arguments
+	help string
+	run  func(ctx context.Context, c clients, args []string) error
+}
+
+func listCommands() map[string]command {
+	node := []string{"NODE"}
+	return map[string]command{
+		"drain":    {node, "Evict a node's pods", operation(ncn.Drain)},
+		"uncordon": {node, "Let a node accept pods again", operation(ncn.Uncordon)},
+		"reboot":   {node, "Drain, reboot and check a node", operation(ncn.Reboot)},
+		"backup":   {node, "Back up a node's files", operation(ncn.Backup)},
+		"validate": {node, "Run a node's health checks", operation(ncn.Validate)},
+
+		// An operation that erases disks must name the role that it expects.
+		"wipe-storage":   {node, "Erase a storage node's system disks", operation(ncn.Wipe, ncn.Storage)},
+		"rebuild-worker": {node, "Erase and reinstall a worker", operation(ncn.Rebuild, ncn.Worker)},
+
+		"upgrade-compute": {[]string{"NODES", "IMAGE"}, "Boot compute nodes into an image", upgradeCompute},
+
+		// The underlying clients also work on their own.
+		"power":   {node, "Show whether a node is on", printPowerState},
+		"pods":    {node, "Show what a drain would do", printDrainPrediction},
+		"backups": {node, "List a node's backups", printBackups},
+		"params":  {node, "Show a node's kernel parameters", printKernelParameters},
+		"etcd":    {nil, "Show how many members etcd can lose", printEtcdTolerance},
+	}
+}
+
+// operation turns an operation of package ncn into a command. The operation itself refuses a site
+// that is missing a client, before it changes anything.
+func operation(
+	op func(context.Context, ncn.Host, ...ncn.Option) error, opts ...ncn.Option,
+) func(context.Context, clients, []string) error {
+	return func(ctx context.Context, c clients, args []string) error {
+		notify := c.site.Observer // set if the site file has the key notify
+		c.site.Observer = func(e lifecycle.Event) {
+			c.printEvent(e)
+			if notify != nil {
+				notify(e)
+			}
+		}
+		return op(ctx, c.site.Host(args[0]), opts...)
+	}
+}
+
+func upgradeCompute(ctx context.Context, c clients, args []string) error {
+	if c.compute.WLM == nil {
+		return missingClient("Slurm", "slurm or compute")
+	}
+	session := c.compute
+	session.Spec = crus.Spec{Nodes: args[0], UpgradeTemplateID: args[1], UpgradeStepSize: 2}
+	return crus.Run(ctx, session, lifecycle.WithObserver(c.printEvent))
+}
+
+func printPowerState(ctx context.Context, c clients, args []string) error {
+	if c.site.Power == nil {
+		return missingClient("BMCs", "nodes.NAME.bmc")
+	}
+	node, err := c.site.Inventory.Node(ctx, args[0])
+	if err != nil {
+		return err
+	}
+	state, err := c.site.Power.State(ctx, power.BMCOf(node))
+	if err != nil {
+		return err
+	}
+	fmt.Fprintln(c.out, state)
+	return nil
+}
+
+func printDrainPrediction(ctx context.Context, c clients, args []string) error {
+	if c.site.Kube == nil {
+		return missingClient("Kubernetes", "kubeconfig")
+	}
+	prediction, err := kube.PredictDrain(ctx, c.site.Kube, args[0])
+	if err != nil {
+		return err
+	}
+	for _, p := range prediction.Pods {
+		fmt.Fprintln(c.out, p.Action, p.Pod)
+	}
+	return nil
+}
+
+func printBackups(ctx context.Context, c clients, args []string) error {
+	if c.site.Backups == nil {
+		return missingClient("a backup store", "backups or s3")
+	}
+	backups, err := backup.List(ctx, c.site.Backups, args[0])
+	if err != nil {
+		return err
+	}
+	fmt.Fprintln(c.out, "Backups:", len(backups))
+	for _, b := range backups {
+		fmt.Fprintln(c.out, b.Prefix, b.ArchiveBytes, "bytes")
+	}
+	return nil
+}
+
+func printKernelParameters(ctx context.Context, c clients, args []string) error {
+	if c.bss == nil {
+		return missingClient("Cray's Boot Script Service", "gateway")
+	}
+	node, err := c.site.Inventory.Node(ctx, args[0])
+	if err != nil {
+		return err
+	}
+	entry, err := c.bss.Get(ctx, node.XName)
+	if err != nil {
+		return err
+	}
+	fmt.Fprintln(c.out, entry.Params)
+	return nil
+}
+
+func printEtcdTolerance(ctx context.Context, c clients, _ []string) error {
+	if c.site.Etcd == nil {
+		return missingClient("etcd", "etcd")
+	}
+	members, err := c.site.Etcd.Members(ctx)
+	if err != nil {
+		return err
+	}
+	fmt.Fprintln(c.out, "etcd can lose", etcd.FaultTolerance(members), "of", len(members), "members")
+	return nil
+}
+
+func missingClient(system, key string) error {
+	return lifecycle.Invalid.Errorf("this command needs a client for %s; set %s in the site file", system, key)
+}
