@@ -83,6 +83,11 @@ func (s *shell) enter(command string) {
 	case strings.HasPrefix(command, "ncnctl bootsrv serve"):
 		url := s.start(command+" --listen 127.0.0.1:0", `http://127\.0\.0\.1:\d+\s`)
 		s.substitutions = append(s.substitutions, "http://127.0.0.1:8080", strings.TrimSpace(url))
+	case command == "go run ./examples/server": // after Ctrl-C, "go run" would hide the exit status
+		server := filepath.Join(s.t.TempDir(), "server")
+		s.run("go build -o " + server + " ./examples/server")
+		url := s.start(server+" -listen 127.0.0.1:0", `http://127\.0\.0\.1:\d+\s`)
+		s.substitutions = append(s.substitutions, "http://127.0.0.1:8080", strings.TrimSpace(url))
 	case program == "lifecycle-server":
 		s.startRESTServer(command, words[len(words)-1])
 	case slices.Contains([]string{"kubectl", "curl"}, program) && !isInstalled(program):
