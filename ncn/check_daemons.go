@@ -30,11 +30,11 @@ func runsNoClusterDaemon(ctx context.Context, t Task) error {
 			"the machine runs Ceph daemons, and Ceph may not tolerate their loss"))
 	}
 
-	slurmd, err := hostservice.ReadStatus(ctx, m, []hostservice.Service{{Unit: "slurmd.service"}})
+	runsSlurmd, err := hostservice.IsUnitActive(ctx, m, "slurmd.service")
 	if err != nil {
 		return err
 	}
-	if slurmd[0].IsActive() {
+	if runsSlurmd {
 		return Permanent(lifecycle.Precondition.Errorf("the machine runs slurmd, and its jobs would be killed"))
 	}
 	return nil

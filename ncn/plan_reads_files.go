@@ -12,7 +12,7 @@ import (
 // planFilesOfNewSystem plans the backup of a wipe or a rebuild, and what is restored afterwards.
 func (p *planner) planFilesOfNewSystem(ctx context.Context) (err error) {
 	f := &p.facts
-	if err := p.readHostServices(ctx); err != nil {
+	if err := p.readDatabases(ctx); err != nil {
 		return err
 	}
 	if err := p.planBackupBeforeErasing(ctx); err != nil {
@@ -39,10 +39,10 @@ func (p *planner) planFilesOfNewSystem(ctx context.Context) (err error) {
 	return p.target().checkBackupFitsNewSystem(f.Record)
 }
 
-// readHostServices stores the node's declared services. Call it after readBackupState.
-func (p *planner) readHostServices(ctx context.Context) (err error) {
+// readDatabases stores the node's declared databases. Call it after readBackupState.
+func (p *planner) readDatabases(ctx context.Context) (err error) {
 	p.facts.WasUnfinished = p.files.IsRebuildUnfinished()
-	p.facts.Services, err = p.target().readHostServices(ctx)
+	p.facts.Databases, err = p.target().readDatabases(ctx)
 	return err
 }
 
@@ -60,7 +60,7 @@ func (p *planner) newBackupPlanner() backupPlanner {
 	return backupPlanner{
 		target: p.target(), spec: p.spec, planned: f.Planned, finishes: f.Finishes,
 		nextImage: f.NextBoot.Image, kube: f.Kube, contents: f.Contents, osds: f.OSDs, mirror: f.Mirror,
-		services: f.Services, note: f.Note, hasNote: p.hasReadNote,
+		databases: f.Databases, note: f.Note, hasNote: p.hasReadNote,
 	}
 }
 

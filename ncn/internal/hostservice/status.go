@@ -28,9 +28,9 @@ const maxStatusLines = 1000
 // ErrNoUnit means that the node does not have a unit.
 const ErrNoUnit = lifecycle.Sentinel("the node has no such unit")
 
-// Status is the present state of a service on its node.
+// Status is the present state of a database on its node.
 type Status struct {
-	Service
+	Database
 
 	IsLink bool     // the directory is a symbolic link
 	Mounts []string // mount points at or beneath the directory
@@ -44,17 +44,17 @@ type unitState struct {
 	uptime      time.Duration
 }
 
-// HasUnit reports whether the node has the service's unit.
+// HasUnit reports whether the node has the database's unit.
 func (s Status) HasUnit() bool { return len(s.units) > 0 }
 
-// IsActive reports whether any unit of the service is running, starting or stopping.
+// IsActive reports whether any unit of the database is running, starting or stopping.
 func (s Status) IsActive() bool {
 	return slices.ContainsFunc(s.units, func(u unitState) bool { return u.state == running || u.state == changing })
 }
 
-// ReadStatus returns the status of each service, in order. It uses only their Unit and Dir.
-func ReadStatus(ctx context.Context, m machine.Machine, services []Service) (all []Status, err error) {
-	for _, s := range services {
+// ReadStatus returns the status of each database, in order. It uses only their Unit and Dir.
+func ReadStatus(ctx context.Context, m machine.Machine, databases []Database) (all []Status, err error) {
+	for _, s := range databases {
 		listing, err := query(ctx, m, machine.ScriptCommand("ncn.services", "status", s.Unit, s.Dir))
 		if err != nil {
 			return nil, fmt.Errorf("cannot read the state of %s: %w", s.Unit, err)
@@ -68,6 +68,15 @@ func ReadStatus(ctx context.Context, m machine.Machine, services []Service) (all
 	return all, nil
 }
 
+// IsUnitActive reports whether a unit is running, starting or stopping.
+func IsUnitActive(ctx context.Context, m machine.Machine, unit string) (bool, error) {
+	all, err := ReadStatus(ctx, m, []Database{{Unit: unit}})
+	if err != nil {
+		return false, err
+	}
+	return all[0].IsActive(), nil
+}
+
 func query(ctx context.Context, m machine.Machine, cmd lifecycle.Command) (string, error) {
 	cmd.ReadOnly = true
 	out, err := machine.QueryWithTimeout(ctx, func(ctx context.Context) (lifecycle.Result, error) {
@@ -77,8 +86,8 @@ func query(ctx context.Context, m machine.Machine, cmd lifecycle.Command) (strin
 }
 
 // parseStatus parses the output of services.sh.
-func parseStatus(declared Service, listing string) (Status, error) {
-	s := Status{Service: Service{Unit: declared.Unit, Dir: declared.Dir}}
+func parseStatus(declared Database, listing string) (Status, error) {
+	s := Status{Database: Database{Unit: declared.Unit, Dir: declared.Dir}}
 	malformed := lifecycle.Precondition.Errorf("the state of %s is malformed; check systemctl on the node", s.Unit)
 	if strings.Count(listing, "\n") > maxStatusLines {
 		return Status{}, malformed
@@ -128,7 +137,7 @@ func (s *Status) addUnit(name, stateAndSeconds string) {
 // waiting for its socket or timer. The minimum exposes a unit that crashes and is restarted.
 func CheckRunning(ctx context.Context, m machine.Machine, units []string, minUptime time.Duration) error {
 	for _, name := range units {
-		found, err := ReadStatus(ctx, m, []Service{{Unit: name}})
+		found, err := ReadStatus(ctx, m, []Database{{Unit: name}})
 		if err != nil {
 			return err
 		}

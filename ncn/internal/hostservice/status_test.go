@@ -48,19 +48,19 @@ func TestCheckRunning(t *testing.T) {
 	}
 }
 
-// The journal and the backup's record keep a service as JSON, and its values become arguments.
+// The journal and the backup's record keep a database as JSON, and its values become arguments.
 func FuzzParseStatus(f *testing.F) {
 	f.Add("unit postgresql.service running 9\nunit postgresql@15-main.service suspended\ndata postgres postgres\n")
 	f.Add("unit --all running 1\n")
 	f.Add("data \xff \xff\nowns /etc/\xff\nreplaced /db.replaced-\xff\n")
 	f.Fuzz(func(t *testing.T, listing string) {
-		status, _ := parseStatus(Service{Unit: "db", Dir: "/db"}, listing)
+		status, _ := parseStatus(Database{Unit: "db", Dir: "/db"}, listing)
 
-		text, err := json.Marshal(status.Service)
+		text, err := json.Marshal(status.Database)
 		require.NoError(t, err)
-		var stored Service
+		var stored Database
 		require.NoError(t, json.Unmarshal(text, &stored))
-		require.Equal(t, status.Service, stored)
+		require.Equal(t, status.Database, stored)
 		for _, unit := range stored.Running {
 			require.NotRegexp(t, `^-|[\s*?\[]`, unit)
 		}

@@ -53,14 +53,14 @@ func (u Use) Dir() string {
 	return path.Dir(u.Path)
 }
 
-// IsEndedByStopping reports whether stopping the service is expected to end the use.
+// IsEndedByStopping reports whether stopping the database is expected to end the use.
 func (u Use) IsEndedByStopping(s Status) bool {
 	isInDir := strings.HasPrefix(u.Path+"/", s.Dir+"/")
 	if u.Unit == "" { // Such a process may be a virtual machine that the service shuts down.
 		return isInDir && s.HasUnit()
 	}
 
-	// A service may also write elsewhere, such as to a log. But if it does so while its declared
+	// A database may also write elsewhere, such as to a log. But if it does so while its declared
 	// directory is empty, the declaration probably names the wrong directory.
 	isDeclarationPlausible := isInDir || s.HasData
 	return isDeclarationPlausible && slices.Contains(s.affected, u.Unit)

@@ -10,56 +10,56 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/unsaved"
 )
 
-// readHostServices returns the services of [Site.BackupServices] that the node has. If the node is
+// readDatabases returns the databases of [Site.BackupServices] that the node has. If the node is
 // unreachable or its rebuild is unfinished, the last backup says which of them ran before.
-func (t target) readHostServices(ctx context.Context) ([]hostservice.Service, error) {
+func (t target) readDatabases(ctx context.Context) ([]hostservice.Database, error) {
 	if err := hostservice.CheckDeclared(t.site.BackupServices); err != nil {
 		return nil, err
 	}
 
-	services := hostservice.Declared(t.site.BackupServices)
-	var recorded []hostservice.Service
+	databases := hostservice.Declared(t.site.BackupServices)
+	var recorded []hostservice.Database
 	if t.files.IsRebuildUnfinished() {
-		recorded = t.files.Last.Services
+		recorded = t.files.Last.Databases
 	}
 	for _, old := range recorded {
-		if i := indexOfService(services, old.Unit); i >= 0 {
-			old.Dir = services[i].Dir
-			services[i] = old
+		if i := indexOfDatabase(databases, old.Unit); i >= 0 {
+			old.Dir = databases[i].Dir
+			databases[i] = old
 		} else {
-			services = append(services, old)
+			databases = append(databases, old)
 		}
 	}
 	if !t.isReachable() {
-		return services, nil
+		return databases, nil
 	}
 
-	statuses, err := hostservice.ReadStatus(ctx, t.machine, services)
+	statuses, err := hostservice.ReadStatus(ctx, t.machine, databases)
 	if err != nil {
 		return nil, err
 	}
 
 	saved := t.plannedBackup(recoveryFacts{})
-	var present []hostservice.Service
+	var present []hostservice.Database
 	for i, status := range statuses {
-		switch s := services[i]; {
-		case indexOfService(recorded, s.Unit) >= 0:
+		switch s := databases[i]; {
+		case indexOfDatabase(recorded, s.Unit) >= 0:
 			s.Replaced = status.Replaced
 			present = append(present, s)
 		case status.HasUnit() || status.HasData || len(status.Replaced) > 0:
 			// The paths that are not restored come from the image, with the right owner.
 			status.Owned = slices.DeleteFunc(status.Owned, func(name string) bool { return !saved.Overlaps(name[1:]) })
-			present = append(present, status.Service)
+			present = append(present, status.Database)
 		}
 	}
 	return present, nil
 }
 
-// addRunningUnits adds to each service the units that an earlier plan has found running.
-func addRunningUnits(services, earlier []hostservice.Service) {
+// addRunningUnits adds to each database the units that an earlier plan has found running.
+func addRunningUnits(databases, earlier []hostservice.Database) {
 	for _, old := range earlier {
-		if i := indexOfService(services, old.Unit); i >= 0 {
-			services[i].Running = hostservice.ListRunning([]hostservice.Service{services[i], old})
+		if i := indexOfDatabase(databases, old.Unit); i >= 0 {
+			databases[i].Running = hostservice.ListRunning([]hostservice.Database{databases[i], old})
 		}
 	}
 }
@@ -73,19 +73,19 @@ func findMissingMounts(ctx context.Context, m machine.Machine, mounts []disk.Mou
 	return disk.MountsNotIn(mounts, disk.FindMountsOffRoot(devices)), nil
 }
 
-func indexOfService(services []hostservice.Service, unit string) int {
-	return slices.IndexFunc(services, func(s hostservice.Service) bool { return s.Unit == unit })
+func indexOfDatabase(databases []hostservice.Database, unit string) int {
+	return slices.IndexFunc(databases, func(s hostservice.Database) bool { return s.Unit == unit })
 }
 
-// findUnsavedServiceData reports the declared directories that are neither saved nor kept, if the
+// findUnsavedDatabases reports the declared directories that are neither saved nor kept, if the
 // scan for unsaved files does not look at them.
-func findUnsavedServiceData(e evidence) (all []finding) {
+func findUnsavedDatabases(e evidence) (all []finding) {
 	if !e.erases() {
 		return nil
 	}
 
 	kept, _ := e.facts.keptMounts()
-	for _, s := range e.facts.Services {
+	for _, s := range e.facts.Databases {
 		mayHaveData := s.HasData || len(s.Running) > 0 // It may write its first file when it stops.
 		isScanned := !e.site.newScanScope().SkipsEverything() && !unsaved.IsDisposableByDefault(s.Dir)
 		survives := e.plannedBackup(e.facts.recoveryFacts).Covers(s.Dir) || disk.IsOnAny(kept, s.Dir)
@@ -107,7 +107,7 @@ func findReplacedDirs(e evidence) (all []finding) {
 		return nil
 	}
 	kept, _ := e.facts.keptMounts()
-	for _, s := range e.facts.Services {
+	for _, s := range e.facts.Databases {
 		for _, dir := range s.Replaced {
 			if e.isSaved(dir) || disk.IsOnAny(kept, dir) {
 				continue

@@ -14,8 +14,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/staticpod"
 )
 
-// This file keeps a rebuild from saving or restoring a directory that a host service is using.
-// Comparing files is not enough, because a service may write its data only when it shuts down.
+// This file keeps a rebuild from saving or restoring a directory that a host database is using.
+// Comparing files is not enough, because a database may write its data only when it shuts down.
 
 // ServiceWaiver is the prefix of the waiver for a false alarm about a unit, whose name follows it.
 const ServiceWaiver = "service:"
@@ -23,14 +23,14 @@ const ServiceWaiver = "service:"
 // unknownUnit stands for the processes outside any service in the name of a waiver.
 const unknownUnit = "unknown"
 
-// CheckServicesCanBeSaved returns an error if stopping the declared services would not yield a
+// CheckDatabasesCanBeSaved returns an error if stopping the declared databases would not yield a
 // backup that restores them. It runs before the node is disrupted.
-func (b Backup) CheckServicesCanBeSaved(ctx context.Context) error {
-	services, err := hostservice.ReadStatus(ctx, b.Machine, b.Services)
+func (b Backup) CheckDatabasesCanBeSaved(ctx context.Context) error {
+	databases, err := hostservice.ReadStatus(ctx, b.Machine, b.Databases)
 	if err != nil {
 		return err
 	}
-	for _, s := range services {
+	for _, s := range databases {
 		if err := b.checkHasUnit(s); err != nil {
 			return err
 		}
@@ -40,29 +40,29 @@ func (b Backup) CheckServicesCanBeSaved(ctx context.Context) error {
 			return err
 		}
 	}
-	return b.checkUnused(ctx, b.extraPaths(), services)
+	return b.checkUnused(ctx, b.extraPaths(), databases)
 }
 
-// CheckServicesCanBeRestored is the equivalent of CheckServicesCanBeSaved for a restore.
-func (b Backup) CheckServicesCanBeRestored(ctx context.Context) error {
+// CheckDatabasesCanBeRestored is the equivalent of CheckDatabasesCanBeSaved for a restore.
+func (b Backup) CheckDatabasesCanBeRestored(ctx context.Context) error {
 	paths, err := b.ReadExtraPaths(ctx)
 	if err != nil {
 		return err
 	}
-	services, err := hostservice.ReadStatus(ctx, b.Machine, b.Services)
+	databases, err := hostservice.ReadStatus(ctx, b.Machine, b.Databases)
 	if err != nil {
 		return err
 	}
-	for _, s := range services {
+	for _, s := range databases {
 		if err := b.checkReplaceable(s, paths); err != nil {
 			return err
 		}
 	}
-	return b.checkUnused(ctx, paths, services)
+	return b.checkUnused(ctx, paths, databases)
 }
 
-// CheckSavedPathsUnused returns an error unless the declared services are stopped, and no other
-// service is using a path of the new backup.
+// CheckSavedPathsUnused returns an error unless the declared databases are stopped, and no
+// other service is using a path of the new backup.
 func (b Backup) CheckSavedPathsUnused(ctx context.Context) error {
 	if !b.Machine.WasReachable() || lifecycle.InDryRun(ctx) {
 		return nil
@@ -80,20 +80,20 @@ func (b Backup) checkRestoredPathsUnused(ctx context.Context) error {
 }
 
 func (b Backup) checkStoppedAndUnused(ctx context.Context, paths []string) error {
-	services, err := hostservice.ReadStatus(ctx, b.Machine, b.Services)
+	databases, err := hostservice.ReadStatus(ctx, b.Machine, b.Databases)
 	if err != nil {
 		return err
 	}
-	if i := slices.IndexFunc(services, hostservice.Status.IsActive); i >= 0 {
+	if i := slices.IndexFunc(databases, hostservice.Status.IsActive); i >= 0 {
 		return lifecycle.Precondition.Errorf(
 			"%s is running again, although the job has stopped it; disable whatever has started it, "+
-				"then continue the job", services[i].Unit)
+				"then continue the job", databases[i].Unit)
 	}
 	return b.checkUnused(ctx, paths, nil)
 }
 
-// checkHasUnit returns an error if the node has a service's data but not its unit, because we could
-// not stop whatever uses the data.
+// checkHasUnit returns an error if the node has a database's data but not its unit, because we
+// could not stop whatever uses the data.
 func (b Backup) checkHasUnit(s hostservice.Status) error {
 	// An unfinished rebuild may have installed an image without the unit, and must be repeatable.
 	if s.HasUnit() || !s.HasData || b.IsRebuildUnfinished || b.isWaived(s.Unit) {
@@ -103,7 +103,7 @@ func (b Backup) checkHasUnit(s hostservice.Status) error {
 		"%s has data, but the node has no unit %s; declare the unit that uses the directory", s.Dir, s.Unit))
 }
 
-// checkReplaceable returns an error unless a restore of the paths could move the service's
+// checkReplaceable returns an error unless a restore of the paths could move the database's
 // directory aside.
 func (b Backup) checkReplaceable(s hostservice.Status, paths []string) error {
 	for _, dir := range intersect(s.Dir, paths) {
@@ -128,7 +128,7 @@ func (b Backup) checkReplaceable(s hostservice.Status, paths []string) error {
 	return nil
 }
 
-// checkUnused returns an error if a path is in use, except by the services in toStop.
+// checkUnused returns an error if a path is in use, except by the databases in toStop.
 func (b Backup) checkUnused(ctx context.Context, paths []string, toStop []hostservice.Status) error {
 	uses, err := b.findUses(ctx, paths)
 	if err != nil {
@@ -186,14 +186,14 @@ func (b Backup) isWaived(unit string) bool {
 	return b.Waivers[name] != "" || b.Waivers[name+".service"] != ""
 }
 
-// readServiceDirs returns the absolute directories of the new backup that host services are using
-// now, whether or not those services are declared.
+// readServiceDirs returns the absolute directories of the new backup that services are using now,
+// whether or not those services are declared.
 func (b Backup) readServiceDirs(ctx context.Context) (dirs []string, err error) {
-	services, err := hostservice.ReadStatus(ctx, b.Machine, b.Services)
+	databases, err := hostservice.ReadStatus(ctx, b.Machine, b.Databases)
 	if err != nil {
 		return nil, err
 	}
-	for _, s := range services {
+	for _, s := range databases {
 		if s.IsActive() {
 			dirs = append(dirs, intersect(s.Dir, b.extraPaths())...)
 		}
@@ -209,10 +209,10 @@ func (b Backup) readServiceDirs(ctx context.Context) (dirs []string, err error) 
 	return outermost(dirs), nil
 }
 
-// listReplacedDirs returns the directories of a manifest, relative to /, that hold a service's
+// listReplacedDirs returns the directories of a manifest, relative to /, that hold a database's
 // data. A restore replaces them as a whole, because merging would mix the files of two databases.
 func (b Backup) listReplacedDirs(m backup.Manifest) (dirs []string) {
-	declared := hostservice.ListDirs(b.Services)
+	declared := hostservice.ListDirs(b.Databases)
 	for _, e := range m.Entries {
 		if e.Type == backup.Dir && isBeneath(e.Path, declared...) {
 			dirs = append(dirs, e.Path)
@@ -221,14 +221,14 @@ func (b Backup) listReplacedDirs(m backup.Manifest) (dirs []string) {
 	return outermost(dirs)
 }
 
-// FindUnrestoredService returns the unit of a service whose data is only in the backup, or "".
-func (s State) FindUnrestoredService() string {
+// FindUnrestoredDatabase returns the unit of a database whose data is only in the backup, or "".
+func (s State) FindUnrestoredDatabase() string {
 	if s.OnNode {
 		return ""
 	}
-	for _, service := range s.Last.Services {
-		if (Backup{Record: s.Last}).Overlaps(strings.TrimPrefix(service.Dir, "/")) {
-			return service.Unit
+	for _, db := range s.Last.Databases {
+		if (Backup{Record: s.Last}).Overlaps(strings.TrimPrefix(db.Dir, "/")) {
+			return db.Unit
 		}
 	}
 	return ""
