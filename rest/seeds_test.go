@@ -15,7 +15,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle/fakes/lab"
-	"github.com/ncnkit/lifecycle/internal/test/level"
 )
 
 var printSeeds = flag.Bool("seeds", false, "print each row of the seeds, and whether it works")
@@ -53,9 +52,9 @@ const (
 // TestSeeds checks each row of testdata/rows.txt against the server. The seeds are the five
 // documents that docs/specification.md cites. testdata/missing.txt lists the rows that do not work
 // yet, and testdata/differs.txt those that differ on purpose.
+//
+// Although it is slow, it runs at the quick level, so that `make test` covers the specification.
 func TestSeeds(t *testing.T) {
-	level.SkipIfQuick(t, "waits for nodes in real time")
-
 	csm := newServerFixture(t, startLabWithSecrets(t))
 	upgraded := newServerFixture(t, startLab(t, lab.Config{})) // all nodes run the same image
 	fixtures := map[string]*serverFixture{
