@@ -19,7 +19,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        target: [test, test LEVEL=normal, lint] # lint includes the scan for vulnerabilities
+        target: [test-all, test-all LEVEL=normal, lint] # lint includes the scan for vulnerabilities
     steps:
       - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
         with:

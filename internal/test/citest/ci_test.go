@@ -84,6 +84,52 @@ func TestEachPartNamesAMakeTarget(t *testing.T) {
 	}
 }
 
+// listTestedPackages runs a command whose "go test" only prints its arguments. It returns the
+// packages among them, relative to the module.
+func listTestedPackages(t *testing.T, command string) (packages []string) {
+	t.Helper()
+	program := filepath.Join(t.TempDir(), "go")
+	const printTests = `#!/bin/sh
+[ "$1" = test ] || exec go "$@"
+printf 'tested %s\n' "$@"`
+	require.NoError(t, os.WriteFile(program, []byte(printTests), 0o755))
+
+	// The variables of the make that runs this test must not reach the command.
+	out, passed := runShell(t, command, "GO="+program, "MAKEFLAGS=")
+	require.True(t, passed, out)
+
+	for line := range strings.Lines(out) {
+		if name, ok := strings.CutPrefix(line, "tested github.com/ncnkit/lifecycle"); ok {
+			packages = append(packages, "."+strings.TrimSpace(name))
+		}
+	}
+	require.NotEmpty(t, packages, out)
+	return packages
+}
+
+func TestPlainRunTestsEachPackageOnce(t *testing.T) {
+	all := listTestedPackages(t, "make test-all")
+
+	tested := listTestedPackages(t, "bash .ci/run --list | grep -o 'make test.*' | bash -e")
+
+	require.ElementsMatch(t, all, tested)
+}
+
+func TestMakeTestLeavesOutWhatUsersDoNotImport(t *testing.T) {
+	tested := listTestedPackages(t, "make test")
+
+	require.Subset(t, tested, []string{".", "./ncn", "./ncn/sshrun", "./rest", "./fakes/lab", "./examples/cli"})
+	for _, name := range tested {
+		require.NotRegexp(t, `/(internal|cmd|ncn/tests)/`, name)
+	}
+}
+
+func TestMakeTestRunsAnyPackageThatIsNamed(t *testing.T) {
+	tested := listTestedPackages(t, "make test PACKAGES=./cmd/ncnctl")
+
+	require.Equal(t, []string{"./cmd/ncnctl"}, tested)
+}
+
 func TestMisspelledLevelIsRejected(t *testing.T) {
 	out, passed := runShell(t, "make --dry-run test LEVEL=ful")
 

@@ -4,7 +4,7 @@
 //	normal   go test                             whole tables, slow tests, and some kill points
 //	full     LIFECYCLE_TEST_LEVEL=full go test   every kill point, and the largest clusters
 //
-// "make test LEVEL=normal" runs all packages at one level.
+// "make test-all LEVEL=normal" runs all packages at one level.
 package level
 
 import (
