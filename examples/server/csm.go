@@ -28,16 +28,21 @@ import (
 	"github.com/ncnkit/lifecycle/power/ipmi"
 )
 
-// config stands for your service's own configuration. To read the same YAML file as ncnctl instead,
+// config is a stand-in for your service's own configuration. To read ncnctl's site file instead,
 // call sitefile.Load.
+//
+//	{"dir": "/var/lib/lifecycle", "gateway": "https://api-gw-service-nmn.local",
+//	 "etcd": ["https://ncn-m001:2379"], "slurm": "uan01", "backupStoreID": "..."}
 type config struct {
-	// Dir holds credentials.json, kubeconfig, id_ed25519, known_hosts, and the boot server's files
-	// in boot/. The server adds journal/ and backups/.
+	// Dir holds kubeconfig, id_ed25519, known_hosts, boot/, backups/ and journal/. Its
+	// credentials.json needs the entries "token", "bmc/XNAME", "etcd-client" and "etcd-ca".
 	Dir     string                  `json:"dir"`
 	Gateway string                  `json:"gateway"` // URL; for a private CA, set $SSL_CERT_FILE
 	Etcd    []string                `json:"etcd"`    // client URLs
 	Slurm   string                  `json:"slurm"`   // the node that runs scontrol
 	Nodes   map[string]csm.Override `json:"nodes"`   // only for addresses that are not in DNS
+
+	BackupStoreID string `json:"backupStoreID"` // from ncn.Site.InitBackupStore; call that only once
 }
 
 func readConfig(path string) (config, error) {
@@ -50,7 +55,7 @@ func readConfig(path string) (config, error) {
 	decoder := json.NewDecoder(bytes.NewReader(text))
 	decoder.DisallowUnknownFields()
 	if err := decoder.Decode(&cfg); err != nil {
-		return config{}, fmt.Errorf("%s: %w", path, err)
+		return config{}, fmt.Errorf("%s is not a valid JSON configuration: %w", path, err)
 	}
 	if cfg.Dir == "" || cfg.Gateway == "" || len(cfg.Etcd) == 0 || cfg.Slurm == "" {
 		return config{}, fmt.Errorf("%s is incomplete: set dir, gateway, etcd and slurm", path)
@@ -63,19 +68,22 @@ func connectToCSM(ctx context.Context, cfg config) (clients, error) {
 	path := func(name string) string { return filepath.Join(cfg.Dir, name) }
 	secrets := lifecycle.NewCredentialsFile(path("credentials.json"))
 	tokens := csm.NewTokens(csm.TokensConfig{Gateway: cfg.Gateway, Credentials: secrets, Name: "token"})
-	gateway := csm.Config{Gateway: cfg.Gateway, Tokens: tokens, Nodes: cfg.Nodes}
+	cray := csm.Config{Gateway: cfg.Gateway, Tokens: tokens, Nodes: cfg.Nodes}
 	ssh := sshrun.New(sshrun.Config{KeyFile: path("id_ed25519"), KnownHosts: path("known_hosts")})
+	allowLocked := power.AllowLocked("CSM keeps all management nodes locked") // reservations still apply
 
 	site := &ncn.Site{
 		Exec:        ssh,
-		Power:       power.Guard(ipmi.New(ipmi.Config{Credentials: secrets}), csm.NewLocks(gateway)),
+		Power:       power.Guard(ipmi.New(ipmi.Config{Credentials: secrets}), csm.NewLocks(cray), allowLocked),
 		Kube:        kubeclient.NewFromConfig(kubeclient.Config{Kubeconfig: path("kubeconfig")}),
 		Etcd:        etcdv3.New(etcdv3.Config{Endpoints: cfg.Etcd, Credentials: secrets}),
 		Backups:     dirstore.New(dirstore.Config{Dir: path("backups")}),
 		Journal:     journal.NewDir(path("journal")),
 		Credentials: secrets,
+
+		BackupStoreID: cfg.BackupStoreID,
 	}
-	csm.Configure(site, csm.NewServices(gateway)) // sets Inventory, Installer and Platform
+	csm.Configure(site, csm.NewServices(cray)) // sets Inventory, Installer and Platform
 
 	hsmURL := cfg.Gateway + "/apis/smd/hsm/v2"
 	groups := hsm.New(hsm.Config{URL: hsmURL, Tokens: tokens})
@@ -86,14 +94,12 @@ func connectToCSM(ctx context.Context, cfg config) (clients, error) {
 		WLM:    slurm.New(slurm.Config{Runner: ssh, Node: slurmNode, Names: groups}),
 	}
 
+	// For Ignition configs and passwords, also set the fields that simulate does.
 	nodes := hsmnodes.New(hsmnodes.Config{URL: hsmURL, Tokens: tokens, Log: slog.Default()})
-	boot := bootsrv.Config{Content: bootsrv.NewDir(path("boot")), Nodes: nodes}
+	boot := bootsrv.Config{Content: bootsrv.NewDir(path("boot")), Nodes: nodes, Log: slog.Default()}
 
-	// The constructors above do no I/O. These calls do.
+	// The constructors above do no I/O, so connection errors first appear here.
 	if err := nodes.Load(ctx); err != nil {
-		return clients{}, err
-	}
-	if _, err := site.InitBackupStore(ctx); err != nil {
 		return clients{}, err
 	}
 	go func() { _ = nodes.Run(ctx, time.Minute) }() // logs its own errors

@@ -13,7 +13,7 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 )
 
-// simulate returns the clients for a cluster in memory. Its groups and boot files have the names
+// simulate returns the clients for an in-memory cluster. Its groups and boot files have the names
 // that docs/specification.md uses.
 func simulate(cluster *fakes.Cluster) (clients, error) {
 	machines := cluster.Compute()
