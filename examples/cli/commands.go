@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"strings"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
@@ -28,11 +29,12 @@ func listCommands() map[string]command {
 		"backup":   {node, "Back up a node's files", operation(ncn.Backup)},
 		"validate": {node, "Run a node's health checks", operation(ncn.Validate)},
 
-		// An operation that erases disks must name the role that it expects.
-		"wipe-storage":   {node, "Erase a storage node's system disks", operation(ncn.Wipe, ncn.Storage)},
-		"rebuild-worker": {node, "Erase and reinstall a worker", operation(ncn.Rebuild, ncn.Worker)},
+		// Operations that erase disks require the node's role, as a guard against a wrong name.
+		"wipe-storage":    {node, "Erase a storage node's system", operation(ncn.Wipe, ncn.Storage)},
+		"rebuild-storage": {node, "Reinstall a storage node, wiped or not", operation(ncn.Rebuild, ncn.Storage)},
+		"rebuild-worker":  {node, "Erase and reinstall a worker", operation(ncn.Rebuild, ncn.Worker)},
 
-		"upgrade-compute": {[]string{"NODES", "IMAGE"}, "Boot compute nodes into an image", upgradeCompute},
+		"upgrade-compute": {[]string{"NODES", "TEMPLATE"}, "Upgrade compute nodes", upgradeCompute},
 
 		// The underlying clients also work on their own.
 		"power":   {node, "Show whether a node is on", printPowerState},
@@ -43,8 +45,8 @@ func listCommands() map[string]command {
 	}
 }
 
-// operation turns an operation of package ncn into a command. The operation itself refuses a site
-// that is missing a client, before it changes anything.
+// operation wraps an ncn operation as a command. It needs no nil checks, because the operation
+// returns an error before changing anything if a required client is missing.
 func operation(
 	op func(context.Context, ncn.Host, ...ncn.Option) error, opts ...ncn.Option,
 ) func(context.Context, clients, []string) error {
@@ -62,7 +64,7 @@ func operation(
 
 func upgradeCompute(ctx context.Context, c clients, args []string) error {
 	if c.compute.WLM == nil {
-		return missingClient("Slurm", "slurm or compute")
+		return missingClient("Slurm", "slurm", "compute")
 	}
 	session := c.compute
 	session.Spec = crus.Spec{Nodes: args[0], UpgradeTemplateID: args[1], UpgradeStepSize: 2}
@@ -71,7 +73,7 @@ func upgradeCompute(ctx context.Context, c clients, args []string) error {
 
 func printPowerState(ctx context.Context, c clients, args []string) error {
 	if c.site.Power == nil {
-		return missingClient("BMCs", "nodes.NAME.bmc")
+		return missingClient("power control", "nodes.NAME.bmc")
 	}
 	node, err := c.site.Inventory.Node(ctx, args[0])
 	if err != nil {
@@ -101,7 +103,7 @@ func printDrainPrediction(ctx context.Context, c clients, args []string) error {
 
 func printBackups(ctx context.Context, c clients, args []string) error {
 	if c.site.Backups == nil {
-		return missingClient("a backup store", "backups or s3")
+		return missingClient("the backup store", "backups", "s3")
 	}
 	backups, err := backup.List(ctx, c.site.Backups, args[0])
 	if err != nil {
@@ -142,6 +144,7 @@ func printEtcdTolerance(ctx context.Context, c clients, _ []string) error {
 	return nil
 }
 
-func missingClient(system, key string) error {
-	return lifecycle.Invalid.Errorf("this command needs a client for %s; set %s in the site file", system, key)
+func missingClient(system string, keys ...string) error {
+	return lifecycle.Invalid.Errorf("%s is not configured: set the key %s in the site file",
+		system, strings.Join(keys, " or "))
 }
