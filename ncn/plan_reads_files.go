@@ -12,7 +12,7 @@ import (
 // planFilesOfNewSystem plans the backup of a wipe or a rebuild, and what is restored afterwards.
 func (p *planner) planFilesOfNewSystem(ctx context.Context) (err error) {
 	f := &p.facts
-	if err := p.readDatabases(ctx); err != nil {
+	if err := p.readHostDatabases(ctx); err != nil {
 		return err
 	}
 	if err := p.planBackupBeforeErasing(ctx); err != nil {
@@ -39,10 +39,10 @@ func (p *planner) planFilesOfNewSystem(ctx context.Context) (err error) {
 	return p.target().checkBackupFitsNewSystem(f.Record)
 }
 
-// readDatabases stores the node's declared databases. Call it after readBackupState.
-func (p *planner) readDatabases(ctx context.Context) (err error) {
+// readHostDatabases stores the node's declared databases. Call it after readBackupState.
+func (p *planner) readHostDatabases(ctx context.Context) (err error) {
 	p.facts.WasUnfinished = p.files.IsRebuildUnfinished()
-	p.facts.Databases, err = p.target().readDatabases(ctx)
+	p.facts.Databases, err = p.target().readHostDatabases(ctx)
 	return err
 }
 

@@ -166,9 +166,9 @@ func (n nodeComponents) startDatabasesSteps() []lifecycle.Step {
 	}}
 }
 
-// addsDatabasesCheck reports whether the runbook has a place for the check host-services. A
+// addsHostDatabasesCheck reports whether the runbook has a place for the check host-services. A
 // separate restore has one, unless its databases have to wait for the kept disks.
-func (r *runbook) addsDatabasesCheck() bool {
+func (r *runbook) addsHostDatabasesCheck() bool {
 	if r.spec.Op == OpRestore {
 		return !r.databasesAwaitMounts()
 	}
