@@ -237,6 +237,7 @@ func needsSudo(err error) bool {
 	return ok && slices.Contains(option.Options, "Config.Sudo")
 }
 
+// newRunner returns the runner that sitefile.Load creates for these settings.
 func (s sshSettings) newRunner() *sshrun.Runner {
 	cfg := sshrun.Config{
 		User: s.User, Sudo: s.Sudo,

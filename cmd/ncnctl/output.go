@@ -15,7 +15,7 @@ import (
 )
 
 // terminalFormatting matches colors, the request to clear a line, and carriage returns at the end
-// of a line. It is a copy from internal/printable, because this module uses only the public API.
+// of a line. It is a copy from internal/printable, because this program uses only the public API.
 var terminalFormatting = regexp.MustCompile(`(?m)\x1b\[[0-9;]*[mK]|\r+$`)
 
 // sanitizeLine makes s safe to print as one line. The text may come from a node or a service, so

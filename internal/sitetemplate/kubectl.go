@@ -47,7 +47,7 @@ func recordKubeCluster(text []byte, cluster string) ([]byte, error) {
 		return nil, lifecycle.Invalid.Errorf("%s: %w; repair it, or set KUBECONFIG to another file", path, err)
 	}
 	if err == nil {
-		identity := id.Server
+		identity := id.Server // for a cluster without its own CA; sitefile.Load accepts both forms
 		if len(id.CAFingerprints) > 0 {
 			identity = id.CAFingerprints[0] // unlike the URL, it is the same on every master
 		}
