@@ -2,6 +2,7 @@ package sshrun_test
 
 import (
 	"cmp"
+	"context"
 	"crypto/rand"
 	"encoding/pem"
 	"io"
@@ -182,6 +183,29 @@ func TestAgent(t *testing.T) {
 			require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
 		})
 	}
+}
+
+// A caller that cancels a login must not be told that its keys are missing or unusable.
+func TestCancelWhileTheAgentListsItsKeys(t *testing.T) {
+	t.Chdir(t.TempDir()) // an absolute path may be too long for a socket
+	slowAgent, err := net.Listen("unix", "agent")
+	require.NoError(t, err)
+	defer slowAgent.Close()
+	s := startEchoServer(t)
+	r := sshrun.New(sshrun.Config{AgentSocket: "agent", KnownHosts: knownHostsOf(t, s), Timeout: hangGuard})
+	defer r.Close()
+
+	ctx, cancel := context.WithCancel(contextWithDeadline(t))
+	go func() {
+		defer cancel()
+		if conn, err := slowAgent.Accept(); err == nil {
+			t.Cleanup(func() { _ = conn.Close() })
+		}
+	}()
+	_, err = r.Run(ctx, s.asNode(), newCommand("x"))
+
+	require.ErrorIs(t, err, context.Canceled)
+	require.NotErrorIs(t, err, lifecycle.Invalid)
 }
 
 func knownHostsOf(t *testing.T, servers ...*testServer) string {
