@@ -204,21 +204,16 @@ func (s sshSettings) logInToAny(ctx context.Context, nodes []lifecycle.Node) (no
 	ctx, cancel := context.WithTimeout(ctx, discoveryTimeout)
 	defer cancel()
 
+	// Wait for every login, because an IdentityFile may apply to only some of the nodes.
 	site := &ncn.Site{Inventory: lifecycle.StaticInventory(nodes), Exec: runner}
-	isAccepted := func(err error) bool { return err == nil || needsSudo(err) }
 	errs := make([]error, min(len(nodes), maxTestedNodes))
 	var logins sync.WaitGroup
 	for i := range errs {
-		logins.Go(func() {
-			errs[i] = ncn.CheckLogin(ctx, site.Host(nodes[i].Name))
-			if isAccepted(errs[i]) {
-				cancel()
-			}
-		})
+		logins.Go(func() { errs[i] = ncn.CheckLogin(ctx, site.Host(nodes[i].Name)) })
 	}
 	logins.Wait()
 
-	// An IdentityFile may apply to only some of the nodes.
+	isAccepted := func(err error) bool { return err == nil || needsSudo(err) }
 	lacksKey := func(err error) bool { return s.Key == "" && !isAccepted(err) && errors.Is(err, lifecycle.Invalid) }
 	if i := slices.IndexFunc(errs, lacksKey); i >= 0 {
 		return "", errs[i]
