@@ -9,7 +9,6 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle/fakes/blockdev"
-	"github.com/ncnkit/lifecycle/internal/fakemodel/stableid"
 )
 
 // runServicesScript simulates services.sh.
@@ -32,35 +31,6 @@ func (m *Machine) runServicesScript(args []string, stdout, stderr io.Writer) err
 		m.renumberFiles(dir, s.uid())
 	}
 	return nil
-}
-
-// printServiceStates simulates service-states.sh, with the properties of systemd 252. Every machine
-// runs sshd.
-func (m *Machine) printServiceStates(given []string, w io.Writer) {
-	const sshUnit = "ssh.service"
-	boot := []string{sshUnit}
-	for _, s := range m.services {
-		if s.isInstalled() {
-			boot = append(boot, s.unit)
-		}
-	}
-	fmt.Fprintln(w, strings.Join(boot, " "))
-
-	for _, unit := range slices.Concat(boot, given) {
-		load, state, starts := "loaded", "dead", 0
-		switch s := m.findService(unit); {
-		case unit == sshUnit:
-			state = "running"
-		case s == nil:
-			load = "not-found"
-		case s.isRunning:
-			state, starts = "running", s.starts
-		case s.hasFailed:
-			state = "failed"
-		}
-		invocation := strings.ReplaceAll(stableid.UUID(m.bootID, unit, starts), "-", "")
-		fmt.Fprintf(w, "\nTriggeredBy=\nLoadState=%s\nSubState=%s\nInvocationID=%s\n", load, state, invocation)
-	}
 }
 
 // findService returns the installed service with that unit, or nil.

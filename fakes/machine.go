@@ -45,6 +45,7 @@ type Machine struct {
 	devices       disks.Set
 	disabled      map[string]bool // services that were stopped and disabled
 	services      []*Service
+	units         map[string]*installedUnit
 	knownHostKeys []string // the node's host keys, as set by SetHostKeys
 	pid           int
 	wipes         map[string]*wipeProcess // wipes run by a shell, by run and boot

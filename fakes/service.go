@@ -26,7 +26,6 @@ type Service struct {
 	isInImage   bool // new installations get the unit
 	isRunning   bool
 	hasFailed   bool // the last start has failed
-	starts      int
 	startedAt   time.Time
 	data        string
 	isSuspended bool // services.sh has stopped it in this boot
@@ -113,7 +112,6 @@ func (s *Service) start() error {
 		return lifecycle.Precondition.Errorf("%s is not available on %s", s.unit, s.machine.node.Name)
 	}
 
-	s.starts++
 	defer func() { s.hasFailed = !s.isRunning }()
 	if dir := s.machine.files[s.dir]; dir == nil || dir.UID != s.uid() {
 		return lifecycle.Precondition.Errorf("%s cannot open %s", s.unit, s.dir)
@@ -151,6 +149,7 @@ func (s *Service) stop() {
 
 // bootServices starts the machine's services, and first installs them on a new system.
 func (m *Machine) bootServices() {
+	m.bootUnits()
 	for _, s := range m.services {
 		if s.isInImage && !s.isInstalled() {
 			s.install()

@@ -55,8 +55,8 @@ func servicesAreStable(ctx context.Context, t Task) error {
 	if err != nil {
 		return err
 	}
-	if removed := second.ListRemoved(); len(removed) > 0 {
-		lifecycle.SetStepWarning(ctx, "services that ran before have been removed: "+strings.Join(removed, ", "))
+	if dropped := second.ListDropped(); len(dropped) > 0 {
+		lifecycle.SetStepWarning(ctx, "these units have been removed or disabled: "+strings.Join(dropped, ", "))
 	}
 	return second.Check(first)
 }

@@ -3,6 +3,7 @@ package ncn
 import (
 	"context"
 	"encoding/json"
+	"strings"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/engine"
@@ -26,11 +27,16 @@ func (p *procedure) recordServicesSteps() []lifecycle.Step {
 		Summary: "record which services are running on " + f.Node.Name,
 		Help:    "Check systemctl on the node. If it does not use systemd, waive the check " + checkServices + ".",
 		Do: func(ctx context.Context) error {
-			baseline, err := hostservice.ReadBaseline(ctx, f.newMachine(p.site))
+			sample, err := hostservice.ReadSample(ctx, f.newMachine(p.site), hostservice.Baseline{})
 			if err != nil {
 				return p.site.servicesCheck().failure(err)
 			}
-			data, err := json.Marshal(baseline)
+			if names := sample.ListNotEnabled(); len(names) > 0 && p.spec.Op == OpReboot {
+				lifecycle.SetStepWarning(ctx,
+					"these services are not enabled, and will not start after the reboot: "+strings.Join(names, ", "))
+			}
+
+			data, err := json.Marshal(sample.NewBaseline())
 			engine.SetStepData(ctx, data)
 			return err
 		},

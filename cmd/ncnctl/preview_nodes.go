@@ -267,6 +267,10 @@ func printWork(w *console, spec ncn.Spec, n ncn.NodePreview) {
 		w.printf("  WARNING: the job will not check that %s can start pods, because the cluster refuses the "+
 			"probe pod. To enable the check, see ncnctl doctor.", n.Node)
 	}
+	if len(n.NotEnabled) > 0 {
+		w.printf("  WARNING: these services are not enabled, and will not start after the reboot: %s",
+			strings.Join(n.NotEnabled, ", "))
+	}
 	for _, path := range n.MissingBackupPaths {
 		w.printf("  WARNING: backup path %s is missing on %s. Check it for typos.", path, n.Node)
 	}

@@ -107,10 +107,11 @@ type Lock struct {
 	Services *Services `json:"services,omitempty"` // nil unless the check services has a baseline
 }
 
-// Services are the systemd services that a node started at boot before its disruption.
+// Services are the systemd units that a node started at boot before its disruption.
 type Services struct {
 	Running []string `json:"running,omitempty"`
-	Others  []string `json:"others,omitempty"` // not running, so their failure is not the update's fault
+	Active  []string `json:"active,omitempty"` // mounts, and services that had exited or kept restarting
+	Others  []string `json:"others,omitempty"` // not active, so their failure is not the update's fault
 }
 
 // PendingItem is an action or a check that must succeed before a lock can be released.

@@ -7,7 +7,7 @@ cd "$(dirname "$0")"
 
 kubernetes=
 pins=(systemd=252. openssh-server=9.2p1 sudo=1.9.13 nginx=1.22. haproxy=2.6.)
-guest=(systemd-sysv dbus libpam-systemd mount iproute2 socat)
+guest=(systemd-sysv dbus libpam-systemd mount iproute2 socat nftables apt)
 host=(systemd-container mmdebstrap iproute2)
 images=$cache/standalone-$(digest_files standalone.sh)
 debian=$cache/standalone-debian-$(digest <<<"${pins[*]} ${guest[*]}")

@@ -5,20 +5,23 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
+	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/disruption"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 )
 
-// Baseline lists the services and sockets that systemd started at boot before a node's disruption.
+// Baseline lists the units that systemd started at boot before a node's disruption.
 type Baseline = disruption.Services
 
 // Sample is the state of a node's services at one moment.
 type Sample struct {
 	baseline Baseline
-	boot     []string // the services that start at boot now
+	boot     []string // the units that start at boot now
+	running  []string // the running services, whether they start at boot or not
 	units    map[string]properties
 }
 
@@ -32,39 +35,81 @@ func (p properties) isRunning() bool {
 	return state == "running" || state == "listening" || strings.HasPrefix(state, "reload")
 }
 
+func (p properties) isActive() bool {
+	return p.isRunning() || p["SubState"] == "exited" || p["SubState"] == "mounted"
+}
+
+// wasSkipped reports whether a condition has kept the unit from starting, as for one that runs only
+// after an update. The time distinguishes it from a unit whose dependency has failed.
+func (p properties) wasSkipped() bool {
+	return p["SubState"] == "dead" && p["ConditionResult"] == "no" && p["ConditionTimestampMonotonic"] != "0"
+}
+
+// restarts returns how often systemd has restarted the service on its own.
+func (p properties) restarts() int {
+	n, _ := strconv.Atoi(p["NRestarts"])
+	return n
+}
+
+// keepsRestarting reports whether the service restarts habitually, like a getty on a missing port.
+// An old burst of restarts, such as during an outage of its database, does not count.
+func (p properties) keepsRestarting() bool {
+	const minRestarts, maxUptime = 10, time.Hour
+	started, err := time.Parse("Mon 2006-01-02 15:04:05 MST", p["ExecMainStartTimestamp"])
+	return err == nil && p.restarts() >= minRestarts && time.Since(started) < maxUptime
+}
+
 // isIdle reports whether the service has exited cleanly, and its socket or timer can start it
 // again. The start time distinguishes it from a service whose dependency has failed.
 func (p properties) isIdle() bool {
 	return p["SubState"] == "dead" && p["TriggeredBy"] != "" && p["ExecMainStartTimestampMonotonic"] != "0"
 }
 
-func (p properties) hasFailed() bool {
-	return p["SubState"] == "failed" || strings.HasPrefix(p["SubState"], "auto-restart")
-}
+func (p properties) awaitsRestart() bool { return strings.HasPrefix(p["SubState"], "auto-restart") }
 
-// ReadBaseline returns the node's present baseline.
-func ReadBaseline(ctx context.Context, m machine.Machine) (Baseline, error) {
-	sample, err := ReadSample(ctx, m, Baseline{})
-	if err != nil {
-		return Baseline{}, err
-	}
+func (p properties) hasFailed() bool { return p["SubState"] == "failed" || p.awaitsRestart() }
 
-	var baseline Baseline
-	for _, name := range sample.boot {
-		switch unit := sample.units[name]; {
+// waitingUnit matches units such as NetworkManager-wait-online.service. They provide nothing
+// themselves, and stay failed after one slow boot.
+var waitingUnit = regexp.MustCompile(`-wait[-@.]`)
+
+// NewBaseline returns the baseline for later samples.
+func (s Sample) NewBaseline() (baseline Baseline) {
+	for _, name := range s.boot {
+		unit := s.units[name]
+		onlyWaits := waitingUnit.MatchString(name) && unit["SubState"] == "exited"
+		switch {
 		case unit.isRemoved(): // It counts as new if an update installs it.
-		case unit.isRunning():
+		case !unit.isActive() || onlyWaits:
+			baseline.Others = append(baseline.Others, name)
+		case unit.isRunning() && !unit.keepsRestarting():
 			baseline.Running = append(baseline.Running, name)
 		default:
-			baseline.Others = append(baseline.Others, name)
+			baseline.Active = append(baseline.Active, name)
 		}
 	}
-	return baseline, nil
+	return baseline
 }
 
-// ReadSample returns the state of the services that start at boot, and of those that ran before.
+// ListNotEnabled returns the running services that neither the next boot nor a socket, a timer or
+// D-Bus would start.
+func (s Sample) ListNotEnabled() (names []string) {
+	for _, name := range s.running {
+		unit := s.units[name]
+		// A site's own unit is "static", not "disabled", if its author has omitted [Install].
+		needsEnabling := unit["UnitFileState"] == "disabled" || strings.HasPrefix(unit["FragmentPath"], "/etc/")
+		startsOnDemand := unit["TriggeredBy"] != "" || unit["BusName"] != ""
+		if needsEnabling && !startsOnDemand && !slices.Contains(s.boot, name) {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
+// ReadSample returns the state of the units that start at boot, are running, or were active before.
 func ReadSample(ctx context.Context, m machine.Machine, b Baseline) (Sample, error) {
-	listing, err := query(ctx, m, machine.ScriptCommand("ncn.service-states", strings.Join(b.Running, " ")))
+	given := strings.Join(slices.Concat(b.Running, b.Active), " ")
+	listing, err := query(ctx, m, machine.ScriptCommand("ncn.service-states", given))
 	if err != nil {
 		return Sample{}, fmt.Errorf("cannot list the systemd services: %w", err)
 	}
@@ -81,9 +126,14 @@ var anyUnitName = regexp.MustCompile(`^[\w:.@\\-]{1,255}$`)
 func parseSample(b Baseline, listing string) (Sample, error) {
 	malformed := lifecycle.Precondition.Errorf("the list of services is malformed; check systemctl on the node")
 	paragraphs := strings.Split(listing, "\n\n")
-	bootList, states := paragraphs[0], paragraphs[1:]
-	s := Sample{baseline: b, boot: strings.Fields(bootList), units: map[string]properties{}}
-	names := slices.Concat(s.boot, b.Running)
+	bootList, runningList, _ := strings.Cut(paragraphs[0], "\n")
+	s := Sample{
+		baseline: b,
+		boot:     strings.Fields(bootList),
+		running:  strings.Fields(runningList),
+		units:    map[string]properties{},
+	}
+	names, states := slices.Concat(s.boot, s.running, b.Running, b.Active), paragraphs[1:]
 	if len(s.boot) == 0 || len(bootList) > maxBootListBytes || len(states) != len(names) {
 		return Sample{}, malformed
 	}
@@ -102,13 +152,23 @@ func parseSample(b Baseline, listing string) (Sample, error) {
 	return s, nil
 }
 
-// Check returns a Precondition error if a service of the baseline is down, if a new service has
-// failed, or if either kind has restarted since the earlier sample, which may be zero.
+// Check returns a Precondition error if a unit of the baseline is down, if a new unit has failed,
+// or if a service that should be stable has restarted since the earlier sample, which may be zero.
 func (s Sample) Check(earlier Sample) error {
 	for _, name := range s.baseline.Running {
 		unit := s.units[name]
 		if !unit.isRunning() && !unit.isIdle() && !unit.isRemoved() {
 			return newFault(name, fmt.Sprintf("ran before, but is now %.30q", unit["SubState"]))
+		}
+	}
+
+	for _, name := range s.baseline.Active {
+		unit := s.units[name]
+		// A service that restarts habitually may spend most of its time waiting for RestartSec.
+		isBetweenRuns := earlier.units[name].isRunning() && unit.awaitsRestart()
+		isExcused := isBetweenRuns || unit.isIdle() || unit.wasSkipped() || s.isDropped(name)
+		if !unit.isActive() && !isExcused {
+			return newFault(name, fmt.Sprintf("was active before, but is now %.30q", unit["SubState"]))
 		}
 	}
 
@@ -129,10 +189,20 @@ func newFault(unit, problem string) error {
 	return lifecycle.Precondition.Errorf("%s %s; see journalctl -u %[1]s", unit, problem)
 }
 
-// ListRemoved returns the services that ran before, and that the node no longer has.
-func (s Sample) ListRemoved() []string {
-	return slices.DeleteFunc(slices.Clone(s.baseline.Running), func(name string) bool {
-		return !s.units[name].isRemoved()
+// isDropped reports whether a unit of the baseline is gone. A running service must have been
+// removed. For the others, it is enough that the boot no longer starts them, as with cloud-init.
+func (s Sample) isDropped(name string) bool {
+	unit := s.units[name]
+	if unit.isRemoved() {
+		return true
+	}
+	return slices.Contains(s.baseline.Active, name) && unit["SubState"] == "dead" && !slices.Contains(s.boot, name)
+}
+
+// ListDropped returns the units that were active before, and that the node no longer starts.
+func (s Sample) ListDropped() []string {
+	return slices.DeleteFunc(slices.Concat(s.baseline.Running, s.baseline.Active), func(name string) bool {
+		return !s.isDropped(name)
 	})
 }
 
@@ -142,8 +212,8 @@ func (s Sample) ListNewFailed() []string {
 }
 
 func (s Sample) listNew() []string {
+	known := slices.Concat(s.baseline.Running, s.baseline.Active, s.baseline.Others)
 	return slices.DeleteFunc(slices.Clone(s.boot), func(name string) bool {
-		isKnown := slices.Contains(s.baseline.Running, name) || slices.Contains(s.baseline.Others, name)
-		return isKnown || s.units[name].isRemoved()
+		return slices.Contains(known, name) || s.units[name].isRemoved()
 	})
 }

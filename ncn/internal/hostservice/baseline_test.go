@@ -3,6 +3,7 @@ package hostservice
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -10,11 +11,11 @@ import (
 )
 
 // sampleWith returns a sample in which app.service starts at boot, and has the given properties,
-// which are separated by spaces.
+// which are separated by spaces. A tilde stands for a space in a value.
 func sampleWith(t *testing.T, b Baseline, properties string) Sample {
 	t.Helper()
-	paragraph := "\n" + strings.ReplaceAll(properties, " ", "\n") + "\n"
-	s, err := parseSample(b, "app.service \n"+strings.Repeat(paragraph, 1+len(b.Running)))
+	paragraph := "\n" + strings.NewReplacer(" ", "\n", "~", " ").Replace(properties) + "\n"
+	s, err := parseSample(b, "app.service \n"+strings.Repeat(paragraph, 1+len(b.Running)+len(b.Active)))
 	require.NoError(t, err)
 	return s
 }
@@ -60,6 +61,78 @@ func TestSampleCheck(t *testing.T) {
 			before, after := sampleWith(t, tt.baseline, tt.before), sampleWith(t, tt.baseline, tt.after)
 
 			require.ErrorIs(t, after.Check(before), tt.want)
+		})
+	}
+}
+
+func TestUnitThatWasActiveMustBeActiveAgain(t *testing.T) {
+	const (
+		exited       = "SubState=exited"
+		mounted      = "SubState=mounted"
+		stopped      = "SubState=dead ConditionResult=yes ConditionTimestampMonotonic=5"
+		skipped      = "SubState=dead ConditionResult=no ConditionTimestampMonotonic=5"
+		neverStarted = "SubState=dead ConditionResult=no ConditionTimestampMonotonic=0"
+	)
+	restarted := func(ago time.Duration, invocation string) string {
+		started := time.Now().Add(-ago).UTC().Format("Mon~2006-01-02~15:04:05~MST")
+		return "SubState=running NRestarts=60 ExecMainStartTimestamp=" + started + " InvocationID=" + invocation
+	}
+	tests := map[string]struct {
+		before, after string
+		want          error
+	}{
+		"exited again":            {exited, exited, nil},
+		"failed":                  {exited, "SubState=failed", lifecycle.Precondition},
+		"failed, and is retried":  {exited, "SubState=auto-restart", lifecycle.Precondition},
+		"stopped":                 {exited, stopped, lifecycle.Precondition},
+		"its dependency failed":   {mounted, neverStarted, lifecycle.Precondition},
+		"its condition is unmet":  {exited, skipped, nil},
+		"removed from fstab":      {mounted, "LoadState=not-found SubState=dead", nil},
+		"kept restarting":         {restarted(time.Second, "1"), restarted(time.Second, "2"), nil},
+		"between two restarts":    {restarted(time.Second, "1"), "SubState=auto-restart", nil},
+		"has given up restarting": {restarted(time.Second, "1"), "SubState=failed", lifecycle.Precondition},
+		"restarted long ago":      {restarted(48*time.Hour, "1"), restarted(time.Second, "2"), lifecycle.Precondition},
+	}
+
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			baseline := sampleWith(t, Baseline{}, tt.before).NewBaseline()
+
+			err := sampleWith(t, baseline, tt.after).Check(sampleWith(t, baseline, tt.before))
+
+			require.ErrorIs(t, err, tt.want)
+		})
+	}
+}
+
+func TestOnlyUnitsThatMerelyWaitAreExcused(t *testing.T) {
+	const names = "NetworkManager-wait-online.service chrony-wait.service load-waitlist.service\n"
+	sample, err := parseSample(Baseline{}, names+strings.Repeat("\nSubState=exited\n", 3))
+	require.NoError(t, err)
+
+	require.Equal(t, []string{"load-waitlist.service"}, sample.NewBaseline().Active)
+}
+
+func TestListNotEnabled(t *testing.T) {
+	tests := map[string]struct {
+		unit     properties
+		boot     []string
+		isListed bool
+	}{
+		"disabled":       {unit: properties{"UnitFileState": "disabled"}, isListed: true},
+		"the site's own": {unit: properties{"FragmentPath": "/etc/systemd/system/app.service"}, isListed: true},
+		"a dependency":   {unit: properties{"UnitFileState": "disabled"}, boot: []string{"app.service"}},
+		"has a socket":   {unit: properties{"UnitFileState": "disabled", "TriggeredBy": "app.socket"}},
+		"has a bus name": {unit: properties{"UnitFileState": "disabled", "BusName": "org.example.App"}},
+		"transient":      {unit: properties{"UnitFileState": "transient"}},
+	}
+
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			units := map[string]properties{"app.service": tt.unit}
+			sample := Sample{boot: tt.boot, running: []string{"app.service"}, units: units}
+
+			require.Equal(t, tt.isListed, len(sample.ListNotEnabled()) > 0)
 		})
 	}
 }

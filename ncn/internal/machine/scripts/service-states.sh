@@ -1,15 +1,20 @@
-# Prints the state of the services that systemd starts at boot, and of the given ones. Changes nothing.
-# Sockets count as services, because they stand in for those that start on demand.
+# Prints the state of the units that systemd starts at boot, of the running services, and of the given units. Changes
+# nothing. Sockets are included, because they stand in for the services that start on demand.
 # Argument: units, separated by spaces.
-# The first line lists the services that start at boot. A paragraph follows for each of them, and then for each given
-# one. The paragraphs are identified by their order, because systemctl shows an alias under its unit's own name.
+# The first line lists the units that start at boot, and the second the running services. A paragraph follows for each
+# of them, and then for each given unit. The paragraphs are identified by their order, because systemctl shows an alias
+# under its unit's own name.
 set -euf
-export LC_ALL=C
+export LC_ALL=C TZ=UTC
 IFS= read -r given
 
 # "Enabled" would miss generated units, such as Debian's postgresql@15-main.service.
 dependencies=$(systemctl list-dependencies --all --plain --full --no-pager default.target)
-boot=$(printf '%s\n' "$dependencies" | grep -Eo '[^ ]*[^ @]\.(service|socket)$' | sort -u | tr '\n' ' ')
-printf '%s\n\n' "$boot"
+boot=$(printf '%s\n' "$dependencies" | grep -Eo '[^ ]*[^ @]\.(service|socket|mount)$' | sort -u | tr '\n' ' ')
+running=$(systemctl list-units --type=service --state=running --plain --full --no-legend | awk '{ printf "%s ", $1 }')
+printf '%s\n%s \n\n' "$boot" "$running" # the space keeps an empty list from ending the paragraph
+
+properties=LoadState,SubState,InvocationID,NRestarts,ExecMainStartTimestamp,ExecMainStartTimestampMonotonic
+properties=$properties,ConditionResult,ConditionTimestampMonotonic,TriggeredBy,BusName,UnitFileState,FragmentPath
 # shellcheck disable=SC2086
-systemctl show --no-pager -p LoadState,SubState,InvocationID,TriggeredBy,ExecMainStartTimestampMonotonic -- $boot $given
+systemctl show --no-pager -p $properties -- $boot $running $given

@@ -1,0 +1,139 @@
+package fakes
+
+import (
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ncnkit/lifecycle/internal/fakemodel/stableid"
+)
+
+// Unit describes a systemd service or mount that keeps no data. By default, it is enabled and
+// healthy. Only the check services sees such a unit; for a database, use [Machine.AddService].
+type Unit struct {
+	// Exits makes a service "active (exited)" instead of running, like nftables.service.
+	Exits bool
+	// Disabled keeps the next boot from starting the unit.
+	Disabled bool
+	// Fails makes every start fail.
+	Fails bool
+	// CrashInterval is how long a service runs until it crashes, and systemd restarts it. Zero
+	// means that it never crashes.
+	CrashInterval time.Duration
+}
+
+type installedUnit struct {
+	Unit
+	generation int       // the installation that has the unit
+	startedAt  time.Time // zero if this boot has not started it
+}
+
+// SetUnit installs or replaces a unit, such as "nginx.service" or "srv-data.mount", and restarts
+// it. The unit lasts until the machine is reinstalled.
+func (m *Machine) SetUnit(name string, unit Unit) {
+	m.cluster.mu.Lock()
+	defer m.cluster.mu.Unlock()
+	m.cluster.clock.RunDueTimers()
+
+	if m.units == nil {
+		m.units = map[string]*installedUnit{}
+	}
+	m.units[name] = &installedUnit{Unit: unit, generation: m.generation, startedAt: m.cluster.clock.Now()}
+}
+
+func (m *Machine) bootUnits() {
+	for name, u := range m.units {
+		switch {
+		case u.generation != m.generation:
+			delete(m.units, name)
+		case u.Disabled:
+			u.startedAt = time.Time{}
+		default:
+			u.startedAt = m.cluster.clock.EventTime()
+		}
+	}
+}
+
+// unitState is what systemctl reports about a unit.
+type unitState struct {
+	subState   string
+	isDisabled bool
+	restarts   int // by systemd, since the last boot or manual start
+	startedAt  time.Time
+}
+
+func (u *installedUnit) stateAt(name string, now time.Time) unitState {
+	state := unitState{subState: "running", isDisabled: u.Disabled, startedAt: u.startedAt}
+	switch {
+	case u.startedAt.IsZero():
+		state.subState = "dead"
+	case u.Fails:
+		state.subState = "failed"
+	case strings.HasSuffix(name, ".mount"):
+		state.subState = "mounted"
+	case u.Exits:
+		state.subState = "exited"
+	case u.CrashInterval > 0:
+		age := now.Sub(u.startedAt)
+		state.restarts = int(age / u.CrashInterval)
+		state.startedAt = u.startedAt.Add(age.Truncate(u.CrashInterval))
+	}
+	return state
+}
+
+// listUnitStates returns the installed units by name. Every machine runs sshd.
+func (m *Machine) listUnitStates() map[string]unitState {
+	states := map[string]unitState{"ssh.service": {subState: "running"}}
+	for _, s := range m.services {
+		switch {
+		case !s.isInstalled():
+		case s.isRunning:
+			states[s.unit] = unitState{subState: "running", startedAt: s.startedAt}
+		case s.hasFailed:
+			states[s.unit] = unitState{subState: "failed"}
+		default:
+			states[s.unit] = unitState{subState: "dead"}
+		}
+	}
+	for name, u := range m.units {
+		states[name] = u.stateAt(name, m.cluster.clock.Now())
+	}
+	return states
+}
+
+// printServiceStates simulates service-states.sh, with the properties of systemd 252
+// (org.freedesktop.systemd1(5)).
+func (m *Machine) printServiceStates(given []string, w io.Writer) {
+	states := m.listUnitStates()
+	var boot, running []string
+	for _, name := range slices.Sorted(maps.Keys(states)) {
+		if !states[name].isDisabled {
+			boot = append(boot, name)
+		}
+		if states[name].subState == "running" {
+			running = append(running, name)
+		}
+	}
+	fmt.Fprintf(w, "%s\n%s \n", strings.Join(boot, " "), strings.Join(running, " "))
+
+	for _, name := range slices.Concat(boot, running, given) {
+		state, isInstalled := states[name]
+		if !isInstalled {
+			fmt.Fprint(w, "\nLoadState=not-found\nSubState=dead\n")
+			continue
+		}
+
+		fileState := "enabled"
+		if state.isDisabled {
+			fileState = "disabled"
+		}
+		started := state.startedAt.UTC()
+		invocation := strings.ReplaceAll(stableid.UUID(m.bootID, name, started), "-", "")
+		fmt.Fprintf(w, "\nLoadState=loaded\nSubState=%s\nUnitFileState=%s\n", state.subState, fileState)
+		fmt.Fprintf(w, "InvocationID=%s\nNRestarts=%d\n", invocation, state.restarts)
+		fmt.Fprintf(w, "ExecMainStartTimestamp=%s\n", started.Format("Mon 2006-01-02 15:04:05 MST"))
+	}
+}
