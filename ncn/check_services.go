@@ -8,6 +8,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/disruption"
+	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn/internal/hostservice"
@@ -57,6 +58,10 @@ func servicesAreStable(ctx context.Context, t Task) error {
 	}
 	if dropped := second.ListDropped(); len(dropped) > 0 {
 		lifecycle.SetStepWarning(ctx, "these units have been removed or disabled: "+strings.Join(dropped, ", "))
+	}
+	if t.InRun { // for the comparison after a soak
+		counts, _ := json.Marshal(second.CountRestarts()) // cannot fail
+		engine.SetStepData(ctx, counts)
 	}
 	return second.Check(first)
 }

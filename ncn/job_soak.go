@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/disruption"
@@ -16,6 +17,7 @@ import (
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
+	"github.com/ncnkit/lifecycle/ncn/internal/hostservice"
 )
 
 // This file holds the checks between two waves. A broken node often looks healthy at any one
@@ -147,10 +149,47 @@ func (b batch) checkSoak(ctx context.Context, h scheduler.DoneHost) error {
 	}
 	// On other nodes, the job itself may restart pods: a controller exits when it loses its API
 	// server.
-	if isUnlocked || !h.IsCanary || len(checked.Restarts) == 0 {
+	if isUnlocked || !h.IsCanary {
+		return nil
+	}
+	if err := b.checkServiceRestarts(ctx, h, runs); err != nil {
+		return err
+	}
+	if len(checked.Restarts) == 0 {
 		return nil
 	}
 	return b.checkPodRestarts(ctx, h, facts.Baseline, checked.Restarts)
+}
+
+// checkServiceRestarts returns an error if a systemd service has kept crashing since the canary's
+// run passed the check services.
+func (b batch) checkServiceRestarts(ctx context.Context, h scheduler.DoneHost, own history) error {
+	data := own.lastAttempt(checkStepID(checkServices, Return)).Data
+	if data == nil || b.spec.waiversOf(h.Host).hasWaiver(checkServices) {
+		return nil
+	}
+	var before map[string]int
+	if err := json.Unmarshal(data, &before); err != nil {
+		return fmt.Errorf("the restart counts of run %s cannot be read: %w", h.Run, err)
+	}
+
+	runs, err := b.site.loadRunsForWaveCheck(ctx, h)
+	if err != nil {
+		return err
+	}
+	baseline := runs.firstServiceBaseline()
+	if baseline == nil {
+		return nil
+	}
+
+	sample, err := hostservice.ReadSample(ctx, b.site.newMachine(own[0].facts.Node), *baseline)
+	if err != nil {
+		return err
+	}
+	if names := sample.ListRestarting(before); len(names) > 0 {
+		return newSoakError(strings.Join(names, ", ") + " restarted repeatedly since the node's checks")
+	}
+	return nil
 }
 
 // loadUnlockAfter returns the node's last unlock since the job has finished it, if there is one. A

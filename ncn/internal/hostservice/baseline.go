@@ -176,13 +176,35 @@ func (s Sample) Check(earlier Sample) error {
 		return newFault(failed[0], "is new, and has failed")
 	}
 
-	for _, name := range slices.Concat(s.baseline.Running, s.listNew()) {
+	for _, name := range s.listExpectedStable() {
 		before, after := earlier.units[name], s.units[name]
 		if before.isRunning() && after.isRunning() && before["InvocationID"] != after["InvocationID"] {
 			return newFault(name, "has restarted during the check")
 		}
 	}
 	return nil
+}
+
+// listExpectedStable returns the units whose restarts count as failures.
+func (s Sample) listExpectedStable() []string { return slices.Concat(s.baseline.Running, s.listNew()) }
+
+// CountRestarts returns the counts that [Sample.ListRestarting] needs later. It omits zeros.
+func (s Sample) CountRestarts() map[string]int {
+	counts := map[string]int{}
+	for _, name := range s.listExpectedStable() {
+		if n := s.units[name].restarts(); n > 0 {
+			counts[name] = n
+		}
+	}
+	return counts
+}
+
+// ListRestarting returns the services that systemd has restarted at least twice since the given
+// counts. It omits those that kept restarting before the disruption.
+func (s Sample) ListRestarting(before map[string]int) []string {
+	return slices.DeleteFunc(s.listExpectedStable(), func(name string) bool {
+		return s.units[name].restarts()-before[name] < 2
+	})
 }
 
 func newFault(unit, problem string) error {
