@@ -23,7 +23,7 @@ func (b batch) newRollout() *rollout.Rollout {
 		}
 	}
 
-	turns := &turns{batch: b, byHost: byHost, current: map[string]*turn{}}
+	turns := &turns{batch: b, byHost: byHost, pool: b.newPoolProber(), current: map[string]*turn{}}
 	plan := func(ctx context.Context, host string, earlier []string) (*lifecycle.Plan, error) {
 		ofHost := b
 		ofHost.claimant = turns.requesterOf(host)

@@ -274,7 +274,7 @@ func (b batch) deferRefusedNodes(ctx context.Context, nodes []NodePreview, refus
 
 // listUnattendedDisruptions returns the unavailable nodes that no job is going to return.
 func (b batch) listUnattendedDisruptions(ctx context.Context) ([]lifecycle.Disruption, error) {
-	out, err := (&turns{batch: b}).listUnavailable(ctx)
+	out, err := (&turns{batch: b, pool: b.newPoolProber()}).listUnavailable(ctx)
 	if err != nil {
 		return nil, err
 	}

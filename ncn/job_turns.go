@@ -16,6 +16,7 @@ import (
 type turns struct {
 	batch  batch
 	byHost map[string]batchMember
+	pool   *poolProber
 
 	mu      sync.Mutex
 	current map[string]*turn // by host

@@ -2,7 +2,6 @@ package ncn
 
 import (
 	"context"
-	"errors"
 	"slices"
 
 	"github.com/ncnkit/lifecycle"
@@ -19,7 +18,11 @@ import (
 func (ts *turns) listUnavailable(ctx context.Context) ([]lifecycle.Disruption, error) {
 	return ts.mergeWithLockTable(ctx, func(ctx context.Context) ([]lifecycle.Disruption, error) {
 		out, err := ts.batch.site.UnavailableNodes(ctx)
-		return append(out, ts.listUnreachable(ctx, ts.batch.spec.Hosts)...), err
+		if err != nil {
+			return nil, err
+		}
+		unreachable, err := ts.pool.listUnreachable(ctx)
+		return append(out, unreachable...), err
 	})
 }
 
@@ -27,29 +30,12 @@ func (ts *turns) listUnavailable(ctx context.Context) ([]lifecycle.Disruption, e
 func (ts *turns) listStillUnavailable(ctx context.Context, hosts []string) ([]lifecycle.Disruption, error) {
 	return ts.mergeWithLockTable(ctx, func(ctx context.Context) ([]lifecycle.Disruption, error) {
 		out, err := ts.batch.site.listUnavailableAmong(ctx, hosts)
-		return append(out, ts.listUnreachable(ctx, hosts)...), err
+		if err != nil {
+			return nil, err
+		}
+		unreachable, err := ts.pool.listUnreachableAmong(ctx, hosts)
+		return append(out, unreachable...), err
 	})
-}
-
-// listUnreachable probes the job's standalone nodes among hosts, because no cluster tracks them.
-func (ts *turns) listUnreachable(ctx context.Context, hosts []string) []lifecycle.Disruption {
-	isStandalone := map[string]bool{}
-	for _, m := range ts.batch.members {
-		isStandalone[m.Host] = m.Role == lifecycle.Standalone
-	}
-	hosts = slices.DeleteFunc(slices.Clone(hosts), func(host string) bool { return !isStandalone[host] })
-
-	site := ts.batch.site
-	return slices.Concat(mapParallel(hosts, func(host string) []lifecycle.Disruption {
-		node, err := site.findNode(ctx, host)
-		if errors.Is(err, lifecycle.NotFound) { // retired
-			return nil
-		}
-		if err == nil && site.acceptsLogin(ctx, node) {
-			return nil
-		}
-		return []lifecycle.Disruption{{Host: host, Reason: "unreachable"}}
-	})...)
 }
 
 // mergeWithLockTable returns the result of list without the nodes that the lock table already

@@ -9,8 +9,9 @@ import (
 	"github.com/ncnkit/lifecycle/job/rollout"
 )
 
-// pollTimeout limits one call of [Rollout.Unavailable] or [Rollout.Admit].
-const pollTimeout = 30 * time.Second
+// pollTimeout limits one call of [Rollout.Unavailable] or [Rollout.Admit]. It is longer than the
+// 30 seconds after which package ncn gives up on a hung host, so that such a probe has a result.
+const pollTimeout = 45 * time.Second
 
 // Rollout is the description of a rollout, and its identity in the journal. The rollout is a run,
 // whose kind is "job/" plus Job.Kind (default: "job/rollout"), and each host has a run of its own.

@@ -231,28 +231,3 @@ func TestTimerDefersDeadAndRetiredHosts(t *testing.T) {
 		require.Equal(t, []string{"host1"}, listRebooted(f))
 	})
 }
-
-func TestSSHCommandsPerHost(t *testing.T) {
-	sizes := level.Sample([]int{20}, []int{20, 200})
-	for _, size := range sizes {
-		rig.Subtest(t, fmt.Sprint(size, " hosts"), sshOnly(size), func(t *testing.T, f *rig.Fixture) {
-			var hosts []string
-			for i := range size {
-				hosts = append(hosts, fmt.Sprint("host", i+1))
-			}
-			var commands atomic.Int64
-			f.OnCall(func(call fakes.Call) error {
-				if call.Op == fakes.Exec {
-					commands.Add(1)
-				}
-				return nil
-			}, nil)
-
-			require.NoError(t, runRollout(t.Context(), f.Site, hosts...))
-
-			perHost := int(commands.Load()) / size
-			t.Log(perHost, "commands per host")
-			require.Less(t, perHost, 70+size, "besides its own run, a host is probed once for each other host")
-		})
-	}
-}

@@ -1,0 +1,118 @@
+package ncn
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+)
+
+// poolProber finds the unreachable standalone hosts of a job, because no cluster tracks them. It is
+// not safe for concurrent use.
+type poolProber struct {
+	site  *Site
+	hosts []string
+
+	isReachable map[string]bool // the result of each host's last probe
+	rounds      int
+	roundBegan  time.Time
+	unprobed    []string // the rest of a round that ran out of time
+}
+
+func (b batch) newPoolProber() *poolProber {
+	p := &poolProber{site: b.site, isReachable: map[string]bool{}}
+	for _, m := range b.members {
+		if m.Role == lifecycle.Standalone {
+			p.hosts = append(p.hosts, m.Host)
+		}
+	}
+	return p
+}
+
+// listUnreachable runs one round of probes. If ctx ends first, it returns an error, and the next
+// call continues that round.
+func (p *poolProber) listUnreachable(ctx context.Context) ([]lifecycle.Disruption, error) {
+	if time.Since(p.roundBegan) > time.Hour { // the job has waited, for example for its next window
+		clear(p.isReachable)
+		p.unprobed = nil
+	}
+	if len(p.unprobed) == 0 {
+		p.beginRound()
+	}
+
+	p.unprobed = p.probe(ctx, p.unprobed)
+	return p.report(p.hosts, p.unprobed)
+}
+
+// listUnreachableAmong probes those of the given hosts that belong to the pool.
+func (p *poolProber) listUnreachableAmong(ctx context.Context, hosts []string) ([]lifecycle.Disruption, error) {
+	hosts = slices.DeleteFunc(slices.Clone(hosts), func(host string) bool { return !slices.Contains(p.hosts, host) })
+	unprobed := p.probe(ctx, hosts)
+	return p.report(hosts, unprobed)
+}
+
+// beginRound chooses the hosts to probe. The reachable hosts of a large pool take turns, so that
+// the cost per host is constant. The first hosts are always probed, because an update that kills
+// its hosts after a delay kills them first.
+func (p *poolProber) beginRound() {
+	const firstHosts, rotatingHosts = 4, 24
+	stride := (len(p.hosts) + rotatingHosts - 1) / rotatingHosts
+
+	p.rounds++
+	p.roundBegan = time.Now()
+	for i, host := range p.hosts {
+		hasTurn := (p.rounds+i)%stride == 0
+		if hasTurn || i < firstHosts || !p.isReachable[host] {
+			p.unprobed = append(p.unprobed, host)
+		}
+	}
+}
+
+// probe logs in to the hosts, and returns those whose probe ctx has cut short. They must not count
+// as unreachable, because the scheduler starts an unavailable host even if the limit is used up.
+func (p *poolProber) probe(ctx context.Context, hosts []string) (unprobed []string) {
+	type result struct{ isReachable, isCutShort bool }
+	results := mapParallel(hosts, func(host string) result {
+		if ctx.Err() != nil {
+			return result{isCutShort: true}
+		}
+		node, err := p.site.findNode(ctx, host)
+		if errors.Is(err, lifecycle.NotFound) { // A retired host does not count against the limit.
+			return result{isReachable: true}
+		}
+		if err == nil && p.site.acceptsLogin(ctx, node) {
+			return result{isReachable: true}
+		}
+		return result{isCutShort: hasExpired(ctx)}
+	})
+
+	for i, host := range hosts {
+		if results[i].isCutShort {
+			unprobed = append(unprobed, host)
+		} else {
+			p.isReachable[host] = results[i].isReachable
+		}
+	}
+	return unprobed
+}
+
+// hasExpired also compares the deadline, because a socket can time out just before its context.
+func hasExpired(ctx context.Context) bool {
+	deadline, hasDeadline := ctx.Deadline()
+	isOverdue := hasDeadline && !time.Now().Before(deadline)
+	return isOverdue || ctx.Err() != nil
+}
+
+func (p *poolProber) report(hosts, unprobed []string) (out []lifecycle.Disruption, _ error) {
+	if len(unprobed) > 0 {
+		return nil, lifecycle.Timeout.Errorf("%d of the %d hosts have yet to be probed", len(unprobed), len(p.hosts))
+	}
+	for _, host := range hosts {
+		if !p.isReachable[host] {
+			out = append(out, lifecycle.Disruption{Host: host, Reason: "unreachable"})
+		}
+	}
+	return out, nil
+}
