@@ -36,7 +36,7 @@ func isWriteCommand(name string) bool {
 		"csm.public-keys", "ncn.reboot-required", "csm.iscsi-target", "csm.iscsi-status", "csm.ceph-images",
 		"kubeadm.settings", "kubeadm.state", "kubeadm.probe", "ncn.pod-files", "ncn.mounts",
 		"ncn.changed-files", "csm.features", "csm.cmdline", "csm.docs-fetch", "ncn.ceph-images",
-		"ncn.volumes", "ncn.unsaved", "kubeadm.manifests", "kubeadm.render", scontrolShow, squeueJobs:
+		"ncn.inhibitors", "ncn.volumes", "ncn.unsaved", "kubeadm.manifests", "kubeadm.render", scontrolShow, squeueJobs:
 		return false
 	}
 	return true
@@ -80,6 +80,8 @@ func (c *Cluster) simulateScript(
 		return m.runServicesScript(cmd.Args, stdout, stderr)
 	case "ncn.service-states":
 		m.printServiceStates(strings.Fields(cmd.Args[0]), stdout)
+	case "ncn.inhibitors":
+		m.printInhibitors(stdout)
 	case "ncn.file-users":
 		m.printFileUsers(cmd.Args[1:], stdout)
 	case "ncn.mount":

@@ -81,6 +81,9 @@ func (m machineInternals) RunKubeadmScript(
 	case "ncn.service-states":
 		m.printServiceStates(strings.Fields(string(input)), stdout)
 		return 0
+	case "ncn.inhibitors":
+		m.printInhibitors(stdout)
+		return 0
 	case "ncn.file-users":
 		m.printFileUsers(list, stdout)
 		return 0

@@ -46,6 +46,7 @@ type Machine struct {
 	disabled      map[string]bool // services that were stopped and disabled
 	services      []*Service
 	units         map[string]*installedUnit
+	inhibitor     string   // the program that blocks a shutdown
 	knownHostKeys []string // the node's host keys, as set by SetHostKeys
 	pid           int
 	wipes         map[string]*wipeProcess // wipes run by a shell, by run and boot

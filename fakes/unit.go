@@ -45,6 +45,7 @@ func (m *Machine) SetUnit(name string, unit Unit) {
 }
 
 func (m *Machine) bootUnits() {
+	m.inhibitor = ""
 	for name, u := range m.units {
 		switch {
 		case u.generation != m.generation:
@@ -136,4 +137,23 @@ func (m *Machine) printServiceStates(given []string, w io.Writer) {
 		fmt.Fprintf(w, "InvocationID=%s\nNRestarts=%d\n", invocation, state.restarts)
 		fmt.Fprintf(w, "ExecMainStartTimestamp=%s\n", started.Format("Mon 2006-01-02 15:04:05 MST"))
 	}
+}
+
+// SetShutdownInhibitor makes a program block the machine's shutdown, as apt does while it installs
+// packages. An empty name removes the block, and so does a boot. As with systemd 252, root can
+// reboot the machine regardless.
+func (m *Machine) SetShutdownInhibitor(program string) {
+	m.cluster.mu.Lock()
+	defer m.cluster.mu.Unlock()
+	m.cluster.clock.RunDueTimers()
+	m.inhibitor = program
+}
+
+// printInhibitors simulates inhibitors.sh (org.freedesktop.login1(5), ListInhibitors).
+func (m *Machine) printInhibitors(w io.Writer) {
+	if m.inhibitor == "" {
+		fmt.Fprintln(w, "a(ssssuu) 0")
+		return
+	}
+	fmt.Fprintf(w, `a(ssssuu) 1 "shutdown" %q "it is busy" "block" 0 800`+"\n", m.inhibitor)
 }

@@ -52,6 +52,7 @@ type Task struct {
 	laterBoots int          // the node's boots since the job's first run, including this plan's
 
 	// For the built-in checks.
+	wasReachable bool // at planning time
 	work         workload.Baseline
 	services     *disruption.Services // the baseline inherited from an earlier run, or nil
 	stability    *workload.Stability

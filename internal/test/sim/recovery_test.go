@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle/internal/test/level"
+	"github.com/ncnkit/lifecycle/ncn"
 )
 
 var (
@@ -123,12 +124,20 @@ func TestOvertakenRunDoesNotReviveItsInheritedLock(t *testing.T) {
 // The operator keeps the files of an ncn-m001 that was never restored, and the backup that records
 // this choice is then deleted.
 func TestRebuildSucceedsOnceARequiredFileIsRecreated(t *testing.T) {
-	s := newSequence(505)
+	s := newSequence(505) // for its site; a drawn fault would move whenever a plan gains a step
+	s.actions = nil
+	for _, op := range []ncn.Op{
+		ncn.OpPreRebuild, ncn.OpDrain, ncn.OpPrepareEtcd, ncn.OpWipe, ncn.OpReboot, ncn.OpPostRebuild,
+	} {
+		s.actions = append(s.actions, request{op: op}.sendTo)
+	}
+	s.actions = append(s.actions, editFile(1), request{op: ncn.OpBackup}.sendTo, editFile(0),
+		request{op: ncn.OpRebuild, asJob: true}.sendTo, loseBackups(false))
 
 	o := s.playActions(t)
 
 	requireRecovered(t, s, o)
-	require.Equal(t, 1, o.counts[siteNetworkRecreated])
+	require.Equal(t, 1, o.counts[siteNetworkRecreated], o)
 }
 
 func TestRecoverySequencesReplay(t *testing.T) {

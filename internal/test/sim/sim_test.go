@@ -382,7 +382,7 @@ func TestReplay(t *testing.T) {
 
 // Probe pods have random names, and few seeds create one.
 func TestRunWithAProbePodReplays(t *testing.T) {
-	const seed = 264
+	const seed = 1021
 	createsProbePod := func(e sim.Event) bool {
 		return e.Op == string(fakes.KubeCreatePod) && e.PlanStep == "check-new-pods"
 	}
