@@ -31,18 +31,11 @@ ssh:
 # defaults.
 #timeouts: {boot: 30m, services: 20m, minReady: 60s}
 
-# Your own changes. The first two take a host out of a load balancer, and put it back when it is healthy.
-# To run the third one: ncnctl reboot --all --action patch
+# Your own changes. These two take a host out of a load balancer, and put it back when it is healthy.
+# For actions that install updates with apt, see docs/guides/standalone.md.
 #actions:
 #  - {name: leave, phase: before-disruption, applies: always, host: controller, run: 'my-balancer disable "$NODE"'}
 #  - {name: rejoin, phase: returned, applies: always, host: controller, run: 'my-balancer enable "$NODE"'}
-#  - name: patch
-#    phase: drained
-#    applies: on-request
-#    run: |
-#      export DEBIAN_FRONTEND=noninteractive
-#      apt-get update --error-on=any
-#      apt-get -y --with-new-pkgs -o DPkg::Lock::Timeout=600 -o Dpkg::Options::=--force-confold upgrade
 
 # A host returns to service only when its services are running again, and these scripts pass on it.
 #checks:
