@@ -32,6 +32,12 @@ func TestStandalone(t *testing.T) {
 	p.runScenario(t, "reload", nil, p.noticeAReload)
 	p.runScenario(t, "harmless services", nil, p.acceptHarmlessServices)
 	p.runScenario(t, "broken services", nil, p.stopAtBrokenServices)
+	p.runScenario(t, "broken firewall", []string{"host1"}, p.stopAtBrokenFirewall)
+	p.runScenario(t, "broken mount", []string{"host1"}, p.stopAtBrokenMount)
+	p.runScenario(t, "old quirks", []string{"host2"}, p.rebootDespiteOldQuirks)
+	p.runScenario(t, "crashes in the soak", nil, p.holdTheWaveAfterCrashes)
+	p.runScenario(t, "busy apt", []string{"host1"}, p.waitForApt)
+	p.runScenario(t, "apt recipe", nil, p.installUpdatesAsInTheGuide)
 }
 
 func (p webPool) rebootAllDespiteAKill(t *testing.T) {
