@@ -250,7 +250,7 @@ func toAPIContainer(p kube.Pod, c kube.Container) corev1.Container {
 
 func toContainerStatus(p kube.Pod, c kube.Container) corev1.ContainerStatus {
 	status := corev1.ContainerStatus{Name: c.Name, Image: c.Image, Ready: c.Ready}
-	started := metav1.NewTime(p.Created)
+	started := metav1.NewTime(cmp.Or(p.Restarted, p.Created))
 	switch p.Phase {
 	case kube.Pending:
 		status.State.Waiting = &corev1.ContainerStateWaiting{Reason: cmp.Or(c.Waiting, "ContainerCreating")}

@@ -82,26 +82,30 @@ func (b Baseline) wasCrashLooping(pod kube.Pod, interval time.Duration) bool {
 
 // findUnstablePods returns [Baseline.UnstablePods] for a node that is ready.
 func (c podCensus) findUnstablePods(pods []kube.Pod, node kube.Node) map[string]lifecycle.Duration {
-	// A reboot counts as a restart too. The pods then become ready at about the same time as the
-	// Node.
-	const maxStartTime = 3 * time.Minute
-
 	unstable := map[string]lifecycle.Duration{}
 	for _, pod := range pods {
-		since := readySince(pod.Conditions)
-		hasStartedWithNode := since.Sub(readySince(node.Conditions)).Abs() < maxStartTime
 		switch {
 		case !isResident(pod):
 		case !c.isWorking(pod):
 			unstable[stableNameOf(pod)] = 0
-		case isRepeated(pod, pod.Restarts) && !hasStartedWithNode:
-			unstable[stableNameOf(pod)] = lifecycle.Duration(time.Since(since).Truncate(time.Second))
+		case isRepeated(pod, pod.Restarts) && hasCrashedSinceBoot(pod, node):
+			unstable[stableNameOf(pod)] = lifecycle.Duration(time.Since(pod.Restarted).Truncate(time.Second))
 		}
 	}
 	if len(unstable) == 0 {
 		return nil
 	}
 	return unstable
+}
+
+// hasCrashedSinceBoot reports whether the pod's last restart was a crash rather than a reboot of
+// its node. The Node stays ready throughout a quick reboot, but the pod always gets a new sandbox.
+func hasCrashedSinceBoot(pod kube.Pod, node kube.Node) bool {
+	const maxStartTime = 3 * time.Minute
+
+	withNode := pod.Restarted.Sub(readySince(node.Conditions)).Abs() < maxStartTime
+	withSandbox := pod.Restarted.Sub(lastTransition(pod.Conditions, sandboxCondition)).Abs() < maxStartTime
+	return !pod.Restarted.IsZero() && !withNode && !withSandbox
 }
 
 // stableNameOf returns a name for a DaemonSet pod or a static pod that is the same after a rebuild

@@ -160,9 +160,14 @@ func isReady(pod kube.Pod) bool {
 }
 
 // readySince returns the last transition of the Ready condition of a pod or a Node.
-func readySince(conditions []kube.Condition) time.Time {
+func readySince(conditions []kube.Condition) time.Time { return lastTransition(conditions, "Ready") }
+
+// sandboxCondition is true while a pod has a sandbox. Kubelets report it since Kubernetes 1.29.
+const sandboxCondition = "PodReadyToStartContainers"
+
+func lastTransition(conditions []kube.Condition, conditionType string) time.Time {
 	for _, c := range conditions {
-		if c.Type == "Ready" {
+		if c.Type == conditionType {
 			return c.Since
 		}
 	}

@@ -436,6 +436,36 @@ func TestRestartsCountContainersAndSidecars(t *testing.T) {
 	require.Equal(t, 11, change.Pod.Restarts)
 }
 
+func TestRestartedIsTheLatestStartOfARestartedContainer(t *testing.T) {
+	const pod = `{
+		"spec": {"initContainers": [{"name": "proxy", "restartPolicy": "Always"}], "containers": [{"name": "agent"}]},
+		"status": {
+			"initContainerStatuses": [{"name": "proxy", %s}],
+			"containerStatuses": [
+				{"name": "agent", "restartCount": 1, "state": {"running": {"startedAt": "2030-01-02T00:00:00Z"}}}
+			]
+		}
+	}`
+	tests := map[string]struct {
+		sidecar string
+		wantDay int
+	}{
+		"earlier restart": {`"restartCount": 1, "state": {"running": {"startedAt": "2030-01-01T00:00:00Z"}}`, 2},
+		"later restart":   {`"restartCount": 1, "state": {"running": {"startedAt": "2030-01-03T00:00:00Z"}}`, 3},
+		"first start":     {`"restartCount": 0, "state": {"running": {"startedAt": "2030-01-03T00:00:00Z"}}`, 2},
+		"waiting":         {`"restartCount": 1, "state": {"waiting": {"reason": "CrashLoopBackOff"}}`, 2},
+	}
+
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			change, _, err := kubeclient.PodChange("ADDED", fmt.Appendf(nil, pod, tt.sidecar))
+
+			require.NoError(t, err)
+			require.Equal(t, time.Date(2030, 1, tt.wantDay, 0, 0, 0, 0, time.UTC), change.Pod.Restarted)
+		})
+	}
+}
+
 // CordonManager is the client that the server recorded, whatever the annotations are.
 func TestCordonManager(t *testing.T) {
 	_, cfg := startTestServer(t, textHandler(200,

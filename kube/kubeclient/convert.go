@@ -134,7 +134,7 @@ func convertPod(p corev1.Pod) kube.Pod {
 			Since: c.LastTransitionTime.UTC(),
 		})
 	}
-	out.Containers, out.Restarts = convertContainers(p)
+	out.Containers, out.Restarts, out.Restarted = convertContainers(p)
 
 	for _, v := range p.Spec.Volumes {
 		switch {
@@ -182,9 +182,9 @@ func toleratesCordon(t corev1.Toleration) bool {
 	return false
 }
 
-// convertContainers returns the containers that run for as long as the pod does, and the sum of
-// their restart counts.
-func convertContainers(p corev1.Pod) (containers []kube.Container, restarts int) {
+// convertContainers returns the containers that run for as long as the pod does, the sum of their
+// restart counts, and the time of the last restart.
+func convertContainers(p corev1.Pod) (containers []kube.Container, restarts int, restarted time.Time) {
 	statuses := map[string]corev1.ContainerStatus{}
 	for _, s := range slices.Concat(p.Status.ContainerStatuses, p.Status.InitContainerStatuses) {
 		statuses[s.Name] = s
@@ -201,8 +201,11 @@ func convertContainers(p corev1.Pod) (containers []kube.Container, restarts int)
 		}
 		containers = append(containers, container)
 		restarts += int(status.RestartCount)
+		if run := status.State.Running; run != nil && status.RestartCount > 0 && run.StartedAt.After(restarted) {
+			restarted = run.StartedAt.UTC()
+		}
 	}
-	return containers, restarts
+	return containers, restarts, restarted
 }
 
 func convertBudget(b policyv1.PodDisruptionBudget) kube.PodDisruptionBudget {

@@ -45,7 +45,7 @@ func (c *Cluster) scheduleCrash(it *item) {
 	}
 	restart := func() {
 		if isRunning() {
-			c.updatePod(it, func(p *kube.Pod) { p.Restarts++ })
+			c.countRestart(it)
 			c.markPodReady(it)
 		}
 	}
@@ -64,9 +64,20 @@ func (c *Cluster) scheduleCrash(it *item) {
 // memory, and that restart is its first (observed with Kubernetes 1.34).
 func (c *Cluster) noteRebootOfNode(it *item) {
 	if it.rec.Pod.Phase == kube.Running {
-		c.updatePod(it, func(p *kube.Pod) { p.Restarts++ })
+		c.countRestart(it)
+		if c.hasKubeletSince(it, 29) {
+			lost := sandboxCondition("False", c.now())
+			c.updatePod(it, func(p *kube.Pod) { p.Conditions = setCondition(p.Conditions, lost) })
+		}
 	}
 	if it.crashLoop != nil {
 		it.crashLoop.backOff = initialBackOff
 	}
+}
+
+func (c *Cluster) countRestart(it *item) {
+	c.updatePod(it, func(p *kube.Pod) {
+		p.Restarts++
+		p.Restarted = c.now()
+	})
 }

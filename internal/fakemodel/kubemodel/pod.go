@@ -155,6 +155,9 @@ func (c *Cluster) markPodReady(it *item) {
 	c.updatePod(it, func(p *kube.Pod) {
 		p.Phase = kube.Running
 		p.Conditions = setCondition(p.Conditions, kube.Condition{Type: "Ready", Status: "True", Since: since})
+		if c.hasKubeletSince(it, 29) {
+			p.Conditions = setCondition(p.Conditions, sandboxCondition("True", since))
+		}
 		p.Containers = slices.Clone(p.Containers)
 		for i := range p.Containers {
 			p.Containers[i].Ready = true

@@ -2,6 +2,7 @@ package kubemodel
 
 import (
 	"slices"
+	"time"
 
 	"github.com/ncnkit/lifecycle/kube"
 )
@@ -55,7 +56,7 @@ func (c *Cluster) reportMissingImage(it *item) {
 		{Type: "Initialized", Status: "True"}, {Type: "Ready", Status: "False", Reason: "ContainersNotReady"},
 	}
 	if c.hasKubeletSince(it, 29) {
-		conditions = append(conditions, kube.Condition{Type: "PodReadyToStartContainers", Status: hasSandbox})
+		conditions = append(conditions, sandboxCondition(hasSandbox, c.now()))
 	}
 
 	c.updatePod(it, func(p *kube.Pod) {
@@ -68,4 +69,10 @@ func (c *Cluster) reportMissingImage(it *item) {
 			p.Containers[i].Waiting = reason
 		}
 	})
+}
+
+// sandboxCondition returns the condition that is false while a pod needs a new sandbox, as it does
+// after a reboot but not after a container's crash (kubernetes, pkg/kubelet/status/generate.go).
+func sandboxCondition(status string, since time.Time) kube.Condition {
+	return kube.Condition{Type: "PodReadyToStartContainers", Status: status, Since: since}
 }
