@@ -27,6 +27,7 @@ const ErrNotStarted = lifecycle.Sentinel("the node has not started the probe pod
 
 // probeManifest takes the pod's name, and the Node's name and UID. The pod meets the restricted Pod
 // Security Standard. Its image does not exist, so it needs no registry and never runs anything.
+// Its explicit resources satisfy quotas, and keep a LimitRange's defaults from making it too large.
 //
 // A leftover must not block a drain. The pod therefore has a controller, and has no grace period,
 // which would leave it terminating forever on a node with a broken network plugin.
@@ -50,6 +51,7 @@ const probeManifest = `{
       "name": "probe",
       "image": "probe.invalid/absent:1",
       "imagePullPolicy": "Never",
+      "resources": {"requests": {"cpu": "0", "memory": "0"}, "limits": {"cpu": "500m", "memory": "128Mi"}},
       "securityContext": {"allowPrivilegeEscalation": false, "capabilities": {"drop": ["ALL"]}}
     }]
   }
@@ -62,6 +64,7 @@ type Probe struct {
 	Node string
 
 	pod       string // name of the current pod; set before the request, whose response may be lost
+	rejection string // the kubelet's last reason for rejecting a pod, until it admits one
 	hasFailed bool
 }
 
@@ -78,18 +81,20 @@ func (p *Probe) Poll(ctx context.Context) error {
 		return err
 	}
 
-	waiting := lifecycle.Precondition.Errorf("%w in namespace %s", ErrNotStarted, ProbeNamespace)
 	if i := slices.IndexFunc(pods, func(pod kube.Pod) bool { return pod.Name == p.pod }); i >= 0 {
 		switch pod := pods[i]; {
 		case hasSandbox(pod):
 			return nil
 		case !pod.IsFinished():
-			return waiting
+			if isAdmitted := len(pod.Conditions) > 0; isAdmitted {
+				p.rejection = ""
+			}
+			return p.notStartedError()
 		case pod.Reason != "DeadlineExceeded":
 			if err := p.checkRejectionCounts(ctx, pod.Reason); err != nil {
 				return err
 			}
-			waiting = fmt.Errorf("%w: the kubelet has rejected it (%.100q)", waiting, pod.Reason)
+			p.rejection = pod.Reason
 		}
 		p.hasFailed = true
 	}
@@ -99,7 +104,15 @@ func (p *Probe) Poll(ctx context.Context) error {
 	if err := p.createPod(ctx, p.pod, p.API.CreateObject); err != nil {
 		return err
 	}
-	return waiting
+	return p.notStartedError()
+}
+
+func (p *Probe) notStartedError() error {
+	err := lifecycle.Precondition.Errorf("%w in namespace %s", ErrNotStarted, ProbeNamespace)
+	if p.rejection != "" {
+		return fmt.Errorf("%w: the kubelet has rejected it (%.100q)", err, p.rejection)
+	}
+	return err
 }
 
 // checkRejectionCounts returns [ErrCannotProbe] if the kubelet's reason for rejecting the pod says
@@ -137,7 +150,7 @@ func hasSandbox(pod kube.Pod) bool {
 	for _, c := range pod.Conditions {
 		statuses[c.Type] = c.Status
 	}
-	if status, isReported := statuses["PodReadyToStartContainers"]; isReported {
+	if status, isReported := statuses[sandboxCondition]; isReported {
 		return status == "True"
 	}
 	return statuses["Initialized"] == "True" && slices.ContainsFunc(pod.Containers, func(c kube.Container) bool {

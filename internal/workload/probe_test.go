@@ -3,11 +3,13 @@ package workload_test
 import (
 	"context"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/internal/workload"
 	"github.com/ncnkit/lifecycle/kube"
 )
@@ -59,4 +61,28 @@ func TestProbeRemovalContinuesIfAPodIsAlreadyGone(t *testing.T) {
 
 	require.NoError(t, err)
 	require.Equal(t, []string{"first", "second"}, api.deleted)
+}
+
+// The last poll before a timeout can find a new pod that the kubelet has not rejected yet.
+func TestProbeKeepsTheKubeletsReasonUntilAPodIsAdmitted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := fakes.NewCluster(t, fakes.Layout{Kubeadm: true, Masters: 1, Workers: 1})
+		admin := cluster.Kubernetes()
+		admin.ChangeNode("master1", func(n *kube.Node) { n.Capacity["pods"] = "1" })
+		probe := workload.Probe{API: cluster.Kube(), Node: "master1"}
+		pollAfter := func(d time.Duration) error {
+			time.Sleep(d) // the polling interval
+			return probe.Poll(t.Context())
+		}
+		require.ErrorIs(t, pollAfter(0), workload.ErrNotStarted)
+
+		require.ErrorContains(t, pollAfter(time.Minute), "OutOfpods")
+		require.ErrorContains(t, pollAfter(0), "OutOfpods", "the second pod is still pending")
+
+		admin.ChangeNode("master1", func(n *kube.Node) { n.Capacity["pods"] = "110" })
+		admin.BreakRuntime("master1")
+
+		require.ErrorContains(t, pollAfter(time.Minute), "OutOfpods")
+		require.NotContains(t, pollAfter(time.Minute).Error(), "OutOfpods", "the third pod has another problem")
+	})
 }

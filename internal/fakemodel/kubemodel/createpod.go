@@ -76,15 +76,26 @@ func (c *Cluster) addClientPod(namespace string, m podManifest) {
 		p.Containers = append(p.Containers, kube.Container{Name: container.Name, Image: container.Image})
 		isImageMissing = isImageMissing || container.ImagePullPolicy == "Never" // nodes have no preloaded images
 	}
-	if c.isFull(p.Node) { // kubernetes, pkg/kubelet/lifecycle/predicate.go
-		p.Phase, p.Reason = kube.Failed, "OutOfpods"
+
+	isFull := c.isFull(p.Node)
+	it := c.insertPod(p, nil, 0)
+	if isFull {
+		c.scheduleAfter(c.scaleByPace(time.Second), func() { c.rejectPod(it) })
+		return
 	}
 
-	it := c.insertPod(p, nil, 0)
 	it.isImageMissing = isImageMissing
 	c.placePod(it)
 	if seconds := m.Spec.ActiveDeadlineSeconds; seconds > 0 {
 		c.scheduleAfter(time.Duration(seconds)*time.Second, func() { c.enforceDeadline(it) })
+	}
+}
+
+// rejectPod fails a pod that does not fit. The API server has already accepted it, so it is pending
+// until the kubelet sees it (kubernetes, pkg/kubelet/lifecycle/predicate.go).
+func (c *Cluster) rejectPod(it *item) {
+	if c.isStored(it) {
+		c.updatePod(it, func(p *kube.Pod) { p.Phase, p.Reason = kube.Failed, "OutOfpods" })
 	}
 }
 

@@ -319,7 +319,7 @@ func TestFullNodeIsExcusedOnlyIfItWasNotDrained(t *testing.T) {
 		"pod limit": func(f *rig.Fixture) {
 			f.Kubernetes().ChangeNode("worker1", func(n *kube.Node) { n.Capacity["pods"] = "2" })
 		},
-		"requests from a LimitRange": func(f *rig.Fixture) { rejectProbes(f, "OutOfcpu") },
+		"requests from a webhook": func(f *rig.Fixture) { rejectProbes(f, "OutOfcpu") },
 	}
 
 	for name, fill := range tests {
