@@ -15,9 +15,11 @@ import (
 // This file releases abandoned locks whose nodes pass their checks, and marks skipped ones.
 
 // autoUnlockIfDue tries to release locks that have no owner, at most once in 12 polling intervals.
-// It reports whether it has tried.
+// It pauses longer after a slow failure, which has probably added a failed job to the journal. It
+// reports whether it has tried.
 func (b batch) autoUnlockIfDue(ctx context.Context, t *turn, stuck []disruption.Lock) bool {
-	if len(stuck) == 0 || time.Since(t.lastAutoUnlock) < 12*b.site.pollInterval() {
+	began := time.Now()
+	if len(stuck) == 0 || began.Before(t.nextAutoUnlock) {
 		return false
 	}
 
@@ -31,7 +33,12 @@ func (b batch) autoUnlockIfDue(ctx context.Context, t *turn, stuck []disruption.
 			t.autoUnlockErr = fmt.Errorf("%s cannot return to service (%s)", lock.Node, lifecycle.CauseText(err))
 		}
 	}
-	t.lastAutoUnlock = time.Now()
+
+	pause := 12 * b.site.pollInterval()
+	if t.autoUnlockErr != nil {
+		pause = max(pause, min(10*time.Since(began), time.Hour))
+	}
+	t.nextAutoUnlock = time.Now().Add(pause)
 	return true
 }
 

@@ -29,7 +29,7 @@ type turn struct {
 
 	isPreviewed    bool
 	firstHolder    *disruption.Reservation // the node's reservation, as first seen
-	lastAutoUnlock time.Time
+	nextAutoUnlock time.Time
 	autoUnlockErr  error
 }
 
