@@ -39,6 +39,9 @@ const HealthWaiver = "ceph-health"
 // DescribeUnhealthy returns the message for an unhealthy cluster.
 func (s HostStatus) DescribeUnhealthy() string {
 	text := "Ceph is not healthy (" + s.Summary + "); see ceph health detail"
+	if s.Crashed {
+		text += ", read the reports in ceph crash ls-new, and clear each with ceph crash archive ID"
+	}
 	if s.OnlyWarns {
 		text += " (" + HealthWaiver + " can be waived)"
 	}
