@@ -348,6 +348,22 @@ func TestAbandonedRebuildStartsTheServiceAgain(t *testing.T) {
 	})
 }
 
+func TestCanceledSecondRebuildDoesNotStartAnEmptyDatabase(t *testing.T) {
+	rig.RunOnKubeadmNode(t, "worker1", true, func(t *testing.T, n *rig.KubeadmNode) {
+		redis := addDeclaredRedis(t, n.Site, n.Cluster.Machine("worker1"), redisDir)
+		n.CancelAfter("stop-for-restore")
+		require.ErrorIs(t, n.Rebuild(), lifecycle.Canceled)
+		saved, err := n.Site.FindBackup(t.Context(), "worker1")
+		require.NoError(t, err)
+		n.CancelAfter("stop-for-backup")
+
+		err = n.Rebuild(ncn.FromBackup(saved))
+
+		require.ErrorIs(t, err, lifecycle.Canceled)
+		requireStopped(t, redis)
+	})
+}
+
 func TestServiceDoesNotStayStoppedForALongOutageOfTheAPIServer(t *testing.T) {
 	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		redis := addDeclaredRedis(t, n.Site, n.Machine, redisDir)

@@ -62,7 +62,7 @@ func (c plainCluster) installUpdate(effect func(node string)) (listUpdated func(
 func (c plainCluster) addRestarts(namespace, node string, count int) {
 	for _, pod := range c.podsIn(namespace) {
 		if pod.Node == node {
-			c.k8s.ChangePod(pod.Ref(), func(p *kube.Pod) { p.Restarts += count })
+			c.k8s.ChangePod(pod.Ref(), func(p *kube.Pod) { p.Restarts, p.Restarted = p.Restarts+count, time.Now() })
 		}
 	}
 }
@@ -268,6 +268,19 @@ func TestUnlockLetsAWaitingJobContinue(t *testing.T) {
 
 		require.NoError(t, <-done)
 		require.Equal(t, threeWorkers, cluster.listRebooted())
+	})
+}
+
+func TestUnlockBeforeTheJobDoesNotExcuseItsCanary(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := newPlainCluster(t, kubeadmWithWorkers(3))
+		require.NoError(t, ncn.Unlock(t.Context(), cluster.site.Host("worker1")))
+		time.Sleep(24 * time.Hour) // until the next night
+		cluster.after(12*time.Minute, cluster.Machine("worker1").Reboot)
+
+		err := cluster.jobs.Run(t.Context(), canaryReboot())
+
+		require.Equal(t, []string{"worker1"}, cluster.listRebooted(), err)
 	})
 }
 

@@ -69,6 +69,21 @@ func TestNodeRejoinsAfterAStepByStepRebuild(t *testing.T) {
 	}
 }
 
+// The first job had no Returned action, so the host's lock lists none.
+func TestAbandonedRepairDoesNotReturnAHostThatFailedItsCheck(t *testing.T) {
+	rig.Run(t, sshOnly(2), func(t *testing.T, f *rig.Fixture) {
+		f.AddFailingCheck(ncn.Return, "host1")
+		rig.RequireFailedCheck(t, f.Reboot("host1"), "sensor")
+		lb := addBalancer(f.Site)
+		lb.busy = "host1"
+
+		err := f.Reboot("host1")
+
+		rig.RequireFailedCheck(t, err, "connections")
+		require.True(t, lb.out["host1"])
+	})
+}
+
 func TestUnhealthyNodeStaysOutUntilItIsUnlocked(t *testing.T) {
 	for node, layout := range nodeOfEachRole() {
 		rig.Subtest(t, node, layout, func(t *testing.T, f *rig.Fixture) {
