@@ -1,4 +1,4 @@
-# Sourced after common.sh by the scripts that build the images of kubeadm masters.
+# Sourced after common.sh by the scripts that need kubectl or the images of kubeadm masters.
 
 etcd=go.etcd.io/etcd/server/v3 # conda-forge's etcd is too old for kubeadm
 

@@ -1,9 +1,10 @@
 #!/usr/bin/env bash
 # Builds the software for the target kubelets and prints its directory: the root file system of a worker in
-# root/, and the control plane in bin/.
+# root/, the control plane in bin/, and kubectl.
 set -euo pipefail
 cd "$(dirname "$0")"
 . ./common.sh
+. ./control-plane.sh
 
 # A container needs neither a kernel nor QEMU.
 pins=("${pins[@]/linux-image-*/sudo=1.9.13}")
@@ -25,4 +26,5 @@ restrict_oom_score_adj = true
 cni.conf_template = "/etc/containerd/cni.tmpl"
 containerd.runtimes.runc = {runtime_type = "io.containerd.runc.v2", options = {BinaryName = "/etc/containerd/runc"}}
 END
+install_kubectl "$work/images"
 end_build

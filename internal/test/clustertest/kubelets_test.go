@@ -30,6 +30,7 @@ func TestKubelets(t *testing.T) {
 	c.runScenario(t, "killed", web, []string{"n1", "n2"}, c.rebootKilledAndResumed)
 	c.runScenario(t, "nightly", web, []string{"n2", "n3"}, c.rebootNightly)
 	c.runScenario(t, "budget", web, []string{"n2", "n3"}, c.deferNodeWithABlockingBudget)
+	c.runScenario(t, "balancer", web, []string{"n2"}, c.rebootWithTheBalancerRecipe)
 	c.runScenario(t, "sandbox", web, nil, c.stopAtAWrongSandboxImage)
 	t.Run("systemd", c.runServiceScripts)
 
@@ -119,6 +120,7 @@ func (c *cluster) rebootKilledAndResumed(t *testing.T) {
 
 // The script calls reboot and returns. ncnctl is killed while the script runs on the second guest.
 func (c *cluster) runScriptThatReboots(t *testing.T) {
+	began := time.Now()
 	out := c.runNcnctl(t, "maintain n1 n2 --action patch --detach"+confirm)
 	id := regexp.MustCompile(`(?m)^\d{8}t\d{6}-[0-9a-f]{8}$`).FindString(out)
 
@@ -128,11 +130,41 @@ func (c *cluster) runScriptThatReboots(t *testing.T) {
 	c.runNcnctl(t, "continue "+id)
 
 	require.Contains(t, c.runNcnctl(t, "show "+id), "maintain done (2 done)")
+	c.requireRebootRenewedSandboxes(t, "n1", began)
 	logs := c.runNcnctl(t, "logs "+id)
 	for _, g := range c.guests[:2] {
 		require.Equal(t, g.Name+" patched by root", c.runOn(t, g, "cat /etc/patched"), "the script ran once")
 		require.Contains(t, logs, g.Name+" patched by root")
 	}
+}
+
+// Only the paths of kubectl and the kubeconfig differ from the guide.
+func (c *cluster) rebootWithTheBalancerRecipe(t *testing.T) {
+	paths := strings.NewReplacer("kubectl", *images+"/kubectl", "/etc/ncnctl/kubeconfig", c.filePath("kubeconfig"))
+	recipe := paths.Replace(readRebootGuideFrom(t, "actions:\n  - name: leave-balancer"))
+	c.writeFile(t, "site.yaml", strings.Replace(readFile(t, c.filePath("site.yaml")), "actions:\n", recipe, 1))
+	defer c.writeSite(t, "{minReady: 3s}")
+	isExcluded := func() bool {
+		node, err := c.kube.Node(t.Context(), "n2")
+		require.NoError(t, err)
+		return node.Labels["node.kubernetes.io/exclude-from-external-load-balancers"] == "true"
+	}
+
+	p := c.startNcnctl(t, "reboot n2 --confirm n2")
+	c.waitFor(t, "the drain of n2", func() bool { return c.isCordoned(t, "n2") || p.hasEnded() })
+	wasExcluded := isExcluded()
+	c.waitForSuccess(t, p)
+
+	require.True(t, wasExcluded)
+	require.False(t, isExcluded())
+}
+
+// readRebootGuideFrom returns a code block of the reboot guide, from the given text to its end.
+func readRebootGuideFrom(t *testing.T, start string) string {
+	_, rest, isFound := strings.Cut(readFile(t, "../../../docs/guides/kubernetes-reboots.md"), start)
+	require.True(t, isFound, "the guide has no %q", start)
+	rest, _, _ = strings.Cut(rest, "```")
+	return start + rest
 }
 
 // containerd restarts without its containers, so the Node and its running pods stay ready.
@@ -151,11 +183,25 @@ func (c *cluster) stopAtAWrongSandboxImage(t *testing.T) {
 	require.True(t, c.isCordoned(t, "n1"))
 	require.NotContains(t, c.runOn(t, c.guests[1], "cat /etc/containerd/config.toml"), "wrong")
 
+	const hugeDefaults = "metadata: {name: huge}\nspec: {limits: [{type: Container, default: {cpu: 1000}}]}"
+	const limitRanges = "/api/v1/namespaces/lifecycle-probe/limitranges"
+	require.NoError(t, callAPI(t.Context(), http.MethodPost, limitRanges, hugeDefaults))
 	useSandboxImage("localhost/busybox:1", "{minReady: 3s}")
 	out = c.runNcnctl(t, "maintain n1 --action sandbox --confirm n1")
 
 	require.Contains(t, out, "check-new-pods: done", "the probe must not end with a warning")
 	require.Empty(t, c.listPods(t, kube.PodQuery{Namespace: "lifecycle-probe"}))
+}
+
+// requireRebootRenewedSandboxes checks the timestamps by which a soak tells a reboot from a crash.
+func (c *cluster) requireRebootRenewedSandboxes(t *testing.T, node string, began time.Time) {
+	for _, namespace := range []string{"agent", "kube-public"} { // a DaemonSet pod and a static pod
+		pod := c.listPods(t, kube.PodQuery{Namespace: namespace, Node: node})[0]
+		require.WithinRange(t, pod.Restarted, began, time.Now(), pod.Name)
+		require.True(t, slices.ContainsFunc(pod.Conditions, func(c kube.Condition) bool {
+			return c.Type == "PodReadyToStartContainers" && c.Since.After(began)
+		}), "%s: %v", pod.Name, pod.Conditions)
+	}
 }
 
 func (c *cluster) isCordoned(t *testing.T, name string) bool {

@@ -34,7 +34,8 @@ func startMasters(t *testing.T) *cluster {
 	for _, manifest := range []string{"../../../kube/kubeclient/clusterrole.yaml", "testdata/binding.yaml"} {
 		c.runOnce(t, n1, "sudo kubectl --kubeconfig "+adminConf+" apply -f -", readFile(t, manifest))
 	}
-	c.writeFile(t, "kubeconfig", c.runOnce(t, n1, "sudo kubeadm kubeconfig user --client-name ncnctl", ""))
+	recipe := readRebootGuideFrom(t, "kubectl -n kube-system get configmap kubeadm-config")
+	c.writeFile(t, "kubeconfig", c.runOnce(t, n1, "sudo env KUBECONFIG="+adminConf+" sh -e", recipe+"cat ncnctl.conf"))
 	return c
 }
 
