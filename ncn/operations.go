@@ -89,12 +89,13 @@ func PreRebuild(ctx context.Context, h Host, opts ...Option) error {
 // it back. [Layout] lists the files, and [Spec.Paths] adds more. Extended attributes, ACLs and
 // sockets are not saved.
 //
-// Backup stops neither services nor pods. It lists the directories that they were using in the
-// InUse field of the [backup.Manifest] and in a warning, and restoring one of them is the [Loss]
-// "inconsistent:PATH". Afterwards, Backup applies [Site.Retention] if the node is in service.
+// Backup stops neither services nor pods. It lists the directories that they were using, or whose
+// files changed during the copy, in the InUse field of the [backup.Manifest] and in a warning.
+// Restoring one of them is the [Loss] "inconsistent:PATH". Afterwards, Backup applies
+// [Site.Retention] if the node is in service.
 //
 // Errors: Invalid, NotFound, Precondition (wrong machine, missing required file, a file that has
-// changed outside the directories in use, or unusable archive), Denied, Unavailable.
+// changed in the default paths, or unusable archive), Denied, Unavailable.
 func Backup(ctx context.Context, h Host, opts ...Option) error {
 	return h.runOp(ctx, OpBackup, opts)
 }

@@ -143,7 +143,7 @@ func (b Backup) checkUnused(ctx context.Context, paths []string, toStop []hostse
 // static pods. The runbooks stop the services that write there, such as Ceph, or replace their data
 // in another way.
 func (b Backup) findUses(ctx context.Context, paths []string) ([]hostservice.Use, error) {
-	defaults := slices.Concat(b.Paths, b.Record.StaticPods.Paths(staticpod.Own, staticpod.Default))
+	defaults := b.defaultPaths()
 	uses, err := hostservice.FindUses(ctx, b.Machine, paths)
 	return slices.DeleteFunc(uses, func(u hostservice.Use) bool { return isBeneath(u.Path, defaults...) }), err
 }
@@ -232,6 +232,11 @@ func (s State) FindUnrestoredDatabase() string {
 		}
 	}
 	return ""
+}
+
+// defaultPaths returns the paths of the node's role and static pods, relative to /.
+func (b Backup) defaultPaths() []string {
+	return slices.Concat(b.Paths, b.Record.StaticPods.Paths(staticpod.Own, staticpod.Default))
 }
 
 // extraPaths returns the absolute paths of the new backup, except for those of the node's role and

@@ -3,6 +3,7 @@ package files
 import (
 	"context"
 	"io"
+	"path"
 	"slices"
 	"strings"
 
@@ -15,7 +16,7 @@ import (
 // tar notices no change. This file records such directories, so that a restore can ask for consent.
 
 // copyFiles writes the archive of the paths, and returns the absent paths and the directories that
-// were in use at the start or at the end. A file that changes anywhere else is an error.
+// were in use at the start or at the end, or whose files changed in between.
 func (b Backup) copyFiles(ctx context.Context, paths []string, w io.Writer) (absent, inUse []string, err error) {
 	atStart, err := b.readDirsInUse(ctx)
 	if err != nil {
@@ -30,15 +31,45 @@ func (b Backup) copyFiles(ctx context.Context, paths []string, w io.Writer) (abs
 		return nil, nil, err
 	}
 
-	inUse = outermost(slices.Concat(atStart, atEnd))
-	for _, name := range report.changed {
-		if !isBeneath(name, inUse...) {
-			return nil, nil, lifecycle.Precondition.Errorf("files such as /%s changed while they were read; "+
+	changed, err := b.locateChanges(ctx, report.changed)
+	if err != nil {
+		return nil, nil, err
+	}
+	return report.absent, outermost(slices.Concat(atStart, atEnd, changed)), nil
+}
+
+// locateChanges returns the absolute directories to mark as in use for the names that changed
+// during the copy. A file that is saved without its directory is marked itself. Only a scheduled
+// backup tolerates changes, and only outside the default paths.
+func (b Backup) locateChanges(ctx context.Context, changed []string) (dirs []string, err error) {
+	// Tar reports files and directories alike. NAME/. exists only for a directory, so the node
+	// hashes no file.
+	var asDirs []string
+	for _, name := range changed {
+		asDirs = append(asDirs, name+"/.")
+	}
+	onNode, err := b.statPaths(ctx, asDirs)
+	if err != nil {
+		return nil, err
+	}
+
+	extra, defaults := b.extraPaths(), b.defaultPaths()
+	for _, name := range changed {
+		isDir := onNode[name+"/."].isDir()
+		name = path.Join("/", name)
+		hasLostDefault := !isDir && slices.ContainsFunc(defaults, func(p string) bool { return isBeneath(p, name) })
+		if !b.IsScheduled || !isBeneath(name, extra...) || isBeneath(name, defaults...) || hasLostDefault {
+			return nil, lifecycle.Precondition.Errorf("files such as %s changed while they were read; "+
 				"stop what writes them first (on a storage node: systemctl stop ceph.target)",
 				printable.SanitizeLine(name, 200))
 		}
+
+		if !isDir && isBeneath(path.Dir(name), extra...) {
+			name = path.Dir(name)
+		}
+		dirs = append(dirs, name)
 	}
-	return report.absent, inUse, nil
+	return dirs, nil
 }
 
 // readDirsInUse returns the saved directories that host services or pods are using. Only scheduled

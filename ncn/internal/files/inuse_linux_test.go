@@ -32,6 +32,9 @@ type writerFunc func([]byte) (int, error)
 func (w writerFunc) Write(p []byte) (int, error) { return w(p) }
 
 func (r midCopyRunner) Run(ctx context.Context, node lifecycle.Node, c lifecycle.Command) (lifecycle.Result, error) {
+	if c.Name == "ncn.file-users" { // searching this machine's processes is slow
+		return lifecycle.Result{}, nil
+	}
 	if c.Name == "ncn.backup" {
 		stdout, change := c.Stdout, sync.OnceFunc(r.change)
 		c.Stdout = writerFunc(func(p []byte) (int, error) {
@@ -79,7 +82,7 @@ func requireNoBackup(t *testing.T, b Backup) {
 	require.ErrorIs(t, err, lifecycle.NotFound)
 }
 
-func TestOnlyAScheduledBackupToleratesChangesAndOnlyInDirectoriesInUse(t *testing.T) {
+func TestOnlyAScheduledBackupToleratesChangesAndOnlyOutsideTheDefaultPaths(t *testing.T) {
 	tests := map[string]func(tree) error{
 		"file grows":         func(tr tree) error { return os.Truncate(tr.pathOf(busyDir+"/large"), 5<<20) },
 		"file shrinks":       func(tr tree) error { return os.Truncate(tr.pathOf(busyDir+"/large"), 1) },
@@ -109,9 +112,19 @@ func TestOnlyAScheduledBackupToleratesChangesAndOnlyInDirectoriesInUse(t *testin
 			require.Len(t, m.Absent, 1)
 			require.Contains(t, manifestPaths(m), tr.pathOf(busyDir + "2/small")[1:])
 		})
-		t.Run(name+" elsewhere", func(t *testing.T) {
+		t.Run(name+" without a known writer", func(t *testing.T) {
 			tr, b := newScheduledBackup(t, changeVisibly)
-			b.ReadPodDirs = podsUse(tr.pathOf(busyDir + "2"))
+			b.ReadPodDirs = podsUse()
+
+			require.NoError(t, b.createAndVerify(t.Context(), b.backupPaths()))
+
+			m, err := backup.Verify(t.Context(), b.Store, b.Prefix)
+			require.NoError(t, err)
+			require.Equal(t, []string{tr.pathOf(busyDir)}, m.InUse)
+		})
+		t.Run(name+" in a default path inside a site path", func(t *testing.T) {
+			tr, b := newScheduledBackup(t, changeVisibly)
+			b.Paths, b.ReadPodDirs = []string{tr.pathOf(busyDir)[1:]}, podsUse(tr.dir)
 
 			require.ErrorIs(t, b.createAndVerify(t.Context(), b.backupPaths()), lifecycle.Precondition)
 			requireNoBackup(t, b)
@@ -124,6 +137,38 @@ func TestOnlyAScheduledBackupToleratesChangesAndOnlyInDirectoriesInUse(t *testin
 			requireNoBackup(t, b)
 		})
 	}
+}
+
+func TestChangedFileMarksNoMoreThanItsSavedDirectory(t *testing.T) {
+	const large = busyDir + "/large"
+	tests := map[string]struct{ sitePath, want string }{
+		"directory that contains a default path": {sitePath: busyDir, want: busyDir},
+		"single file":                            {sitePath: large, want: large},
+	}
+
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			tr, b := newScheduledBackup(t, func(tr tree) error { return os.Truncate(tr.pathOf(large), 5<<20) })
+			b.Record.Paths = []string{tr.pathOf(tt.sitePath), tr.pathOf(busyDir + "/small")}
+			b.Paths, b.ReadPodDirs = []string{tr.pathOf(busyDir + "/sub")[1:]}, podsUse()
+
+			require.NoError(t, b.createAndVerify(t.Context(), b.backupPaths()))
+
+			m, err := backup.Verify(t.Context(), b.Store, b.Prefix)
+			require.NoError(t, err)
+			require.Equal(t, []string{tr.pathOf(tt.want)}, m.InUse)
+		})
+	}
+}
+
+func TestScheduledBackupFailsIfADefaultPathVanishesWithItsParent(t *testing.T) {
+	tr, b := newScheduledBackup(t, func(tr tree) error { return os.RemoveAll(tr.pathOf(busyDir + "2")) })
+	b.Paths, b.ReadPodDirs = []string{tr.pathOf(busyDir + "2/small")[1:]}, podsUse()
+
+	err := b.createAndVerify(t.Context(), b.backupPaths())
+
+	require.ErrorIs(t, err, lifecycle.Precondition)
+	requireNoBackup(t, b)
 }
 
 func TestBackupFailsIfTarMayHaveHadAnotherProblem(t *testing.T) {
