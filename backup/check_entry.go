@@ -59,7 +59,7 @@ func (v *tarValidator) parseEntry(h *tar.Header) (Entry, error) {
 	default:
 		return Entry{}, preconditionErrorf(
 			"%q is %s, which a backup cannot hold: remove it, or move it out of the backup's paths",
-			name, describeUnsupportedTarType(h.Typeflag))
+			name, describeUnsupportedTarType(h))
 	}
 	return e, checkEntryConsistency(h, e)
 }
@@ -91,8 +91,11 @@ func checkEntryConsistency(h *tar.Header, e Entry) error {
 	return nil
 }
 
-func describeUnsupportedTarType(flag byte) string {
-	switch flag {
+func describeUnsupportedTarType(h *tar.Header) string {
+	if h.Typeflag == tar.TypeChar && h.Devmajor == 0 && h.Devminor == 0 {
+		return "an overlay whiteout (device node 0:0)"
+	}
+	switch h.Typeflag {
 	case tar.TypeChar, tar.TypeBlock:
 		return "a device node"
 	case tar.TypeGNUSparse:
@@ -100,7 +103,7 @@ func describeUnsupportedTarType(flag byte) string {
 	case tar.TypeXGlobalHeader:
 		return "a global header"
 	}
-	return fmt.Sprintf("of type %q", flag)
+	return fmt.Sprintf("of type %q", h.Typeflag)
 }
 
 // validateAndCleanPath returns a name as the manifest stores it, or refuses the name.

@@ -14,7 +14,8 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// File is a file, directory or symbolic link of a machine.
+// File is a file, directory or symbolic link of a machine. A device has the number 0:0, so a
+// character device is an overlay whiteout.
 type File struct {
 	Mode     fs.FileMode // may include the type of a directory, link, pipe or device
 	Data     []byte

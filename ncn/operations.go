@@ -86,8 +86,8 @@ func PreRebuild(ctx context.Context, h Host, opts ...Option) error {
 }
 
 // Backup copies a node's irreplaceable files to [Site.Backups] and verifies the archive by reading
-// it back. [Layout] lists the files, and [Spec.Paths] adds more. Extended attributes, ACLs and
-// sockets are not saved.
+// it back. [Layout] lists the files, and [Spec.Paths] adds more. Extended attributes, ACLs,
+// sockets and device nodes are not saved.
 //
 // Backup stops neither services nor pods. It lists the directories that they were using, or whose
 // files changed during the copy, in the InUse field of the [backup.Manifest] and in a warning.

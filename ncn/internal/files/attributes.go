@@ -52,11 +52,13 @@ func (a attribute) describe() string {
 // the system sets. A path that tar could not list gets an attribute with an empty name.
 func parseAttributes(listing string) (all []attribute) {
 	var file string
+	var devices deviceFilter
+	var isSkipped bool
 	names := map[string][]string{} // by file, because tar does not repeat them for a hard link
 	for line := range strings.SplitSeq(listing, "\n") {
 		if sizeAndName, ok := strings.CutPrefix(line, "  x: "); ok {
 			_, name, _ := strings.Cut(sizeAndName, " ")
-			if a := (attribute{file, name}); !a.isSetBySystem() {
+			if a := (attribute{file, name}); !a.isSetBySystem() && !isSkipped {
 				all = append(all, a)
 				names[file] = append(names[file], name)
 			}
@@ -64,6 +66,7 @@ func parseAttributes(listing string) (all []attribute) {
 			all = append(all, attribute{file: root})
 		} else if h, ok := parseTarLine(line); ok {
 			file = h.Name
+			isSkipped = devices.skip(h)
 			if h.Typeflag == tar.TypeLink {
 				for _, name := range names[h.Linkname] {
 					all = append(all, attribute{file, name})

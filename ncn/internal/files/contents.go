@@ -150,9 +150,10 @@ func (b Backup) predictHeaders(paths []string, listing string) (headers []*tar.H
 	for _, dir := range b.podDirs(paths) {
 		headers = append(headers, &tar.Header{Typeflag: tar.TypeDir, Name: dir})
 	}
+	var devices deviceFilter
 	seen := map[string]bool{} // a directory that changes while it is read can return a name twice
 	for line := range strings.SplitSeq(listing, "\n") {
-		if h, ok := parseTarLine(line); ok && !seen[h.Name] && !b.isWithheld(h.Name) {
+		if h, ok := parseTarLine(line); ok && !seen[h.Name] && !b.isWithheld(h.Name) && !devices.skip(h) {
 			seen[h.Name] = true
 			headers = append(headers, h)
 		}
@@ -178,7 +179,12 @@ func parseTarLine(line string) (*tar.Header, bool) {
 	name, rest := cutQuoted(line)
 	h.Name = path.Clean(name)
 	h.Linkname, _ = cutQuoted(rest)
-	h.Size, _ = strconv.ParseInt(fields[2], 10, 64) // a device has its numbers here
+	if major, minor, isDevice := strings.Cut(fields[2], ","); isDevice {
+		h.Devmajor, _ = strconv.ParseInt(major, 10, 64)
+		h.Devminor, _ = strconv.ParseInt(minor, 10, 64)
+	} else {
+		h.Size, _ = strconv.ParseInt(fields[2], 10, 64)
+	}
 	return h, name != ""
 }
 

@@ -15,27 +15,27 @@ import (
 // A scheduled backup stops nothing, so its copy of a running database can be inconsistent even if
 // tar notices no change. This file records such directories, so that a restore can ask for consent.
 
-// copyFiles writes the archive of the paths, and returns the absent paths and the directories that
+// copyFiles writes the archive of the paths, and returns tar's report and the directories that
 // were in use at the start or at the end, or whose files changed in between.
-func (b Backup) copyFiles(ctx context.Context, paths []string, w io.Writer) (absent, inUse []string, err error) {
+func (b Backup) copyFiles(ctx context.Context, paths []string, w io.Writer) (tarReport, []string, error) {
 	atStart, err := b.readDirsInUse(ctx)
 	if err != nil {
-		return nil, nil, err
+		return tarReport{}, nil, err
 	}
 	report, err := b.streamArchive(ctx, paths, w)
 	if err != nil {
-		return nil, nil, err
+		return tarReport{}, nil, err
 	}
 	atEnd, err := b.readDirsInUse(ctx)
 	if err != nil {
-		return nil, nil, err
+		return tarReport{}, nil, err
 	}
 
 	changed, err := b.locateChanges(ctx, report.changed)
 	if err != nil {
-		return nil, nil, err
+		return tarReport{}, nil, err
 	}
-	return report.absent, outermost(slices.Concat(atStart, atEnd, changed)), nil
+	return report, outermost(slices.Concat(atStart, atEnd, changed)), nil
 }
 
 // locateChanges returns the absolute directories to mark as in use for the names that changed
@@ -94,7 +94,9 @@ func (b Backup) readDirsInUse(ctx context.Context) ([]string, error) {
 	return dirs, nil
 }
 
-func formatDirs(dirs []string) string { return printable.SanitizeLine(strings.Join(dirs, ", "), 1000) }
+func formatPaths(paths []string) string {
+	return printable.SanitizeLine(strings.Join(paths, ", "), 1000)
+}
 
 // ReadRecordedUse returns the directories that were in use during the backup at source, except
 // those on kept disks. It returns none if the source is not a readable backup, which cannot be

@@ -2,6 +2,7 @@ package files
 
 import (
 	"archive/tar"
+	"bufio"
 	"bytes"
 	"context"
 	"encoding/json"
@@ -63,10 +64,9 @@ func (b Backup) isWithheld(name string) bool {
 }
 
 // streamArchive is like streamTarFromNode, but adds the static pods' directories and leaves out
-// withheld keys.
+// withheld keys and device nodes.
 func (b Backup) streamArchive(ctx context.Context, paths []string, w io.Writer) (tarReport, error) {
-	needsRepacking := b.RefusesKeys || len(b.Record.StaticPods.Files) > 0
-	if paths == nil || !needsRepacking {
+	if paths == nil {
 		return b.streamTarFromNode(ctx, paths, w)
 	}
 
@@ -76,11 +76,12 @@ func (b Backup) streamArchive(ctx context.Context, paths []string, w io.Writer) 
 	}
 
 	r, fromNode := io.Pipe()
+	var devices deviceFilter
 	var copyErr error
 	var wg sync.WaitGroup
 	defer func() { _ = fromNode.Close() }()
 	wg.Go(func() {
-		copyErr = guard.Call("packing the archive", func() error { return b.copyWithoutKeys(out, r) })
+		copyErr = guard.Call("packing the archive", func() error { return b.repack(out, r, &devices) })
 		r.CloseWithError(copyErr)
 	})
 	report, err := b.streamTarFromNode(ctx, paths, fromNode)
@@ -88,13 +89,14 @@ func (b Backup) streamArchive(ctx context.Context, paths []string, w io.Writer) 
 	wg.Wait()
 
 	isTruncated := err == nil && errors.Is(copyErr, io.ErrUnexpectedEOF)
-	if isTruncated || errors.Is(copyErr, tar.ErrHeader) {
+	if isTruncated || errors.Is(copyErr, tar.ErrHeader) || errors.Is(copyErr, errStrayBytes) {
 		return tarReport{}, lifecycle.Precondition.Errorf(
-			"the node sent a damaged archive (%v); check its tar", copyErr)
+			"the node sent a damaged archive (%v); check its tar, and that its login shell prints nothing", copyErr)
 	}
 	if copyErr != nil {
 		return tarReport{}, copyErr
 	}
+	report.devices = devices.listSkipped()
 	return report, err
 }
 
@@ -144,11 +146,16 @@ func (b Backup) writeDirs(ctx context.Context, out *tar.Writer, paths []string) 
 	return nil
 }
 
-func (b Backup) copyWithoutKeys(out *tar.Writer, r io.Reader) error {
+const errStrayBytes = lifecycle.Sentinel("it has stray bytes")
+
+// repack copies the entries that the backup keeps. It checks how the node's archive ends, because
+// the archive checks see only the copy.
+func (b Backup) repack(out *tar.Writer, r io.Reader, devices *deviceFilter) error {
 	// tar.Reader accepts an archive that is truncated between entries, so check for the trailer.
-	const trailerSize = 1024
+	const blockSize, trailerSize, maxPadding = 512, 1024, 1 << 20
 	counted := &io.LimitedReader{R: r, N: math.MaxInt64}
 	in := tar.NewReader(counted)
+	content := bufio.NewReaderSize(in, 1<<16)
 	var bytesAfterLastEntry int64
 	for {
 		before := counted.N
@@ -160,29 +167,39 @@ func (b Backup) copyWithoutKeys(out *tar.Writer, r io.Reader) error {
 		if err != nil {
 			return err
 		}
-		if err := b.copyEntry(out, h, in); err != nil {
+		if devices.skip(h) {
+			continue
+		}
+		content.Reset(in)
+		if err := b.copyEntry(out, h, content); err != nil {
 			return err
 		}
 	}
 
-	if _, err := io.Copy(io.Discard, r); err != nil {
+	padding, err := io.ReadAll(io.LimitReader(counted, maxPadding))
+	if err != nil {
 		return err
 	}
 	if bytesAfterLastEntry < trailerSize {
 		return io.ErrUnexpectedEOF
+	}
+	// Text that is inserted into the last file damages no header, but it changes the length.
+	isAligned := (math.MaxInt64-counted.N)%blockSize == 0
+	if !isAligned || len(padding) == maxPadding || len(bytes.Trim(padding, "\x00")) > 0 {
+		return errStrayBytes
 	}
 	return out.Close()
 }
 
 // copyEntry copies one entry unless it is withheld. It returns an error for keys that the plan does
 // not know about, such as a copy beneath a backup path.
-func (b Backup) copyEntry(out *tar.Writer, h *tar.Header, content io.Reader) error {
+func (b Backup) copyEntry(out *tar.Writer, h *tar.Header, content *bufio.Reader) error {
 	if b.isWithheld(path.Clean(h.Name)) {
 		_, err := io.Copy(io.Discard, content)
 		return err
 	}
-	head, err := io.ReadAll(io.LimitReader(content, 1<<16))
-	if err != nil {
+	head, err := content.Peek(content.Size())
+	if err != nil && !errors.Is(err, io.EOF) {
 		return err
 	}
 	if b.RefusesKeys && staticpod.HasKeys(head) {
@@ -193,6 +210,6 @@ func (b Backup) copyEntry(out *tar.Writer, h *tar.Header, content io.Reader) err
 	if err := out.WriteHeader(h); err != nil {
 		return err
 	}
-	_, err = io.Copy(out, io.MultiReader(bytes.NewReader(head), content))
+	_, err = io.Copy(out, content)
 	return err
 }

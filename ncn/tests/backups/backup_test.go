@@ -345,8 +345,9 @@ type failingTarRunner struct {
 func (r failingTarRunner) Run(
 	ctx context.Context, node lifecycle.Node, cmd lifecycle.Command,
 ) (lifecycle.Result, error) {
+	out, err := r.Runner.Run(ctx, node, cmd) // tar completes the archive despite its warnings
 	if cmd.Name != "ncn.backup" {
-		return r.Runner.Run(ctx, node, cmd)
+		return out, err
 	}
 	return lifecycle.Result{Stderr: []byte(r.stderr)}, lifecycle.Wrap(lifecycle.Internal.Errorf("%w",
 		&lifecycle.ExitError{Command: cmd.Name, Status: 1, Stderr: r.stderr}), node.Name)

@@ -96,6 +96,7 @@ func TestRebuildKeepsOrdinaryVolumeContents(t *testing.T) {
 		"set-ID file":         "touch f; chown 7:7 f; chmod 6775 f",
 		"zeros":               "truncate -s 70M f",
 		"Latin-1 name":        `echo x >"$(printf 'caf\351')"; ln -s caf* link`,
+		"extended header":     `f=$(printf '\351%0200d' 0); touch -d 1960-01-01 $f; chown 3000000000 $f; ln -s $f l`,
 		"macOS icon":          `touch "$(printf 'Icon\r')"`,
 		"quotes":              `touch 'a "b" -> "c\n'`,
 	}
@@ -110,6 +111,37 @@ func TestRebuildKeepsOrdinaryVolumeContents(t *testing.T) {
 				require.NoError(t, n.Rebuild())
 
 				require.Equal(t, before, volume.sh(list))
+			})
+		})
+	}
+}
+
+func TestRebuildSkipsDeviceNodesWithAWarning(t *testing.T) {
+	skipUnlessRoot(t)
+	if err := exec.CommandContext(t.Context(), "mknod", t.TempDir()+"/null", "c", "1", "3").Run(); err != nil {
+		t.Skipf("SKIPPED device nodes: mknod: %v", err)
+	}
+
+	tests := map[string]string{
+		"backingFsBlockDev": "mknod backingFsBlockDev b 0 45", // Docker's, with the major number of btrfs
+		"null":              "mknod null c 1 3",
+		"link":              "mknod sda b 8 0; ln sda link",
+		"kvm":               "mknod kvm c 10 232; if command -v setfacl; then setfacl -m u:7:rw kvm; fi",
+	}
+
+	for device, fill := range tests {
+		t.Run(device, func(t *testing.T) {
+			rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+				volume := addRealVolume(t, n, "echo rows >table; "+fill)
+				var result lifecycle.Event
+				eraseAtBoot := n.OnEvent
+				n.AfterStep("backup", func(e lifecycle.Event) { result, n.OnEvent = e, eraseAtBoot })
+
+				require.NoError(t, n.Rebuild())
+
+				require.Equal(t, "table\nrows\n", volume.sh("ls data; cat data/table"))
+				require.True(t, result.Warning)
+				require.Contains(t, result.Detail, volume.dir+"/data/"+device)
 			})
 		})
 	}

@@ -76,9 +76,9 @@ func TestUnsavableFileIsRefusedBeforeTheDrain(t *testing.T) {
 		path, culprit string
 		file          fakes.File
 	}{
-		"device": {
-			path:    "/root/jail/null",
-			culprit: "jail/null",
+		"whiteout": {
+			path:    "/root/upper/deleted",
+			culprit: `upper/deleted" is an overlay whiteout`,
 			file:    fakes.File{Mode: fs.ModeDevice | fs.ModeCharDevice},
 		},
 		"newline in a name": {path: "/root/a\nb", culprit: `root/a\nb`, file: fakes.File{Mode: 0o600}},
@@ -122,12 +122,27 @@ func TestExceededLimitIsRefusedBeforeTheDrain(t *testing.T) {
 	}
 }
 
-func TestDeviceIsRefusedBeforeAnyRoleIsDisrupted(t *testing.T) {
+func TestWhiteoutIsRefusedBeforeAnyRoleIsDisrupted(t *testing.T) {
 	rig.RunOnNodes(t, rig.NodeOfEachRole(), func(t *testing.T, n *rig.NodeFixture) {
 		n.Site.BackupPaths = map[lifecycle.Role][]string{rig.RoleByName(n.Name): {"/srv/jail"}}
-		require.NoError(t, n.Machine.PutFile("/srv/jail/sda", fakes.File{Mode: fs.ModeDevice}))
+		require.NoError(t, n.Machine.PutFile("/srv/jail/deleted", fakes.File{Mode: fs.ModeDevice | fs.ModeCharDevice}))
 
-		require.ErrorContains(t, n.RequireRefused(ncn.Rebuild), "jail/sda")
+		require.ErrorContains(t, n.RequireRefused(ncn.Rebuild), "jail/deleted")
+		require.ErrorContains(t, ncn.Backup(t.Context(), n.Site.Host(n.Name)), "jail/deleted")
+	})
+}
+
+func TestBackupWarnsOfBothSkippedDevicesAndDirectoriesInUse(t *testing.T) {
+	rig.RunOnKubeadmNode(t, "worker1", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		startRedis(t, n.Site, n.Machine, redisDir)
+		require.NoError(t, n.Machine.PutFile(redisDir+"/sda", fakes.File{Mode: fs.ModeDevice}))
+		var result lifecycle.Event
+		n.AfterStep("backup", func(e lifecycle.Event) { result = e })
+
+		require.NoError(t, ncn.Backup(t.Context(), n.Host()))
+
+		require.Contains(t, result.Detail, "inconsistent: "+redisDir)
+		require.Contains(t, result.Detail, "skipped device nodes: "+redisDir+"/sda")
 	})
 }
 
