@@ -171,6 +171,14 @@ func (p *planner) readSavedPaths(ctx context.Context) (err error) {
 	return err
 }
 
+// readLiveDataToReplace stores the data of running services that a separate restore replaces.
+func (p *planner) readLiveDataToReplace(ctx context.Context) (err error) {
+	if len(p.facts.Databases) > 0 {
+		p.facts.ReplacesLiveData, err = p.newBackup().FindLiveDataToReplace(ctx)
+	}
+	return err
+}
+
 // readInconsistentCopies stores the directories that the plan restores from a copy that was taken
 // while they were in use.
 func (p *planner) readInconsistentCopies(ctx context.Context) (err error) {

@@ -192,6 +192,10 @@ func printEntry(w *console, s *ncn.Site, spec ncn.Spec, group []ncn.NodePreview)
 	}
 	printLosses(w, "  ", n.Node, n.Losses)
 	w.printField("  Backup to restore", n.Backup)
+	for _, unit := range slices.Sorted(maps.Keys(n.ReplacesLiveData)) {
+		w.printf("  WARNING: %s is running. The restore will replace its data in %s with the backup's copy.",
+			unit, strings.Join(n.ReplacesLiveData[unit], ", "))
+	}
 
 	warnOfUnreachableNode(w, s, n)
 	if n.Unreachable && !n.Alive { // a node that seems alive has its own warning

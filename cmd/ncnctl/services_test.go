@@ -1,6 +1,7 @@
 package main
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -30,4 +31,40 @@ func TestRefusalOfAnUndeclaredServiceShowsBothWaysOut(t *testing.T) {
 		require.NoError(o.t, err)
 		require.Equal(o.t, "orders", data)
 	})
+}
+
+func TestRestorePromptWarnsBeforeReplacingTheDataOfARunningService(t *testing.T) {
+	tests := map[string]struct {
+		saved, replaced string
+		isRunning       bool
+	}{
+		"running":           {saved: "/srv", replaced: "/srv/redis", isRunning: true},
+		"partly saved":      {saved: "/srv/redis/dump.rdb", replaced: "/srv/redis/dump.rdb", isRunning: true},
+		"stopped":           {saved: "/srv"},
+		"not in the backup": {saved: "/etc", isRunning: true},
+	}
+
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			onKubeadmCluster(t, withBMCs, func(o operator) {
+				o.site.BackupServices = map[string]string{"redis": "/srv/redis"}
+				redis := o.Machine("worker1").AddService("redis", "/srv/redis")
+				require.NoError(o.t, redis.SetData("orders"))
+				redis.Stop()
+				o.expect(exitOK, "step backup worker1 --path "+tt.saved)
+				if tt.isRunning {
+					require.NoError(o.t, redis.Start())
+				}
+
+				stderr := o.answer("worker1", exitOK, "step restore worker1")
+
+				prompt, _, _ := strings.Cut(stderr, "to continue:")
+				if tt.replaced == "" {
+					require.NotContains(o.t, prompt, "WARNING")
+				} else {
+					require.Contains(o.t, prompt, "redis is running. The restore will replace its data in "+tt.replaced)
+				}
+			})
+		})
+	}
 }

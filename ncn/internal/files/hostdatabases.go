@@ -221,6 +221,28 @@ func (b Backup) listReplacedDirs(m backup.Manifest) (dirs []string) {
 	return outermost(dirs)
 }
 
+// FindLiveDataToReplace returns, for the unit of each running database, the absolute paths of its
+// data that the restore replaces.
+func (b Backup) FindLiveDataToReplace(ctx context.Context) (map[string][]string, error) {
+	databases, err := hostservice.ReadStatus(ctx, b.Machine, b.Databases)
+	if err != nil {
+		return nil, err
+	}
+	paths, err := b.ReadExtraPaths(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	live := map[string][]string{}
+	for _, s := range databases {
+		replaced := slices.DeleteFunc(intersect(s.Dir, paths), b.isOnKeptDisk)
+		if s.IsActive() && len(replaced) > 0 {
+			live[s.Unit] = outermost(replaced)
+		}
+	}
+	return live, nil
+}
+
 // FindUnrestoredDatabase returns the unit of a database whose data is only in the backup, or "".
 func (s State) FindUnrestoredDatabase() string {
 	if s.OnNode {
