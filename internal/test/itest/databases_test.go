@@ -24,6 +24,28 @@ func TestUndeclaredServiceIsRefusedBeforeTheDrain(t *testing.T) {
 	})
 }
 
+// The process has its own root and a bind mount, as after "docker run -v DIR:/data".
+func TestRebuildRefusesADirectoryThatAContainerWrites(t *testing.T) {
+	runWithDatabase(t, redis, func(t *testing.T, n *databaseNode) {
+		n.stopDatabase()
+		n.Site.BackupServices = nil
+		pid := n.shell(`unshare --mount sh -ec '
+				mkdir root; mount -t tmpfs tmpfs root; mkdir root/usr root/data
+				mount --rbind /usr root/usr; mount --bind data root/data
+				ln -s usr/bin usr/lib usr/lib64 root
+				exec chroot root sh -c "exec sleep 600 3>/data/table"' >/dev/null 2>&1 &
+			await test -e data/table
+			echo $!`)
+		defer n.shell("kill " + pid)
+
+		err := n.Rebuild()
+
+		require.ErrorIs(t, err, lifecycle.Precondition)
+		require.ErrorContains(t, err, n.dataDir())
+		n.RequireInService(rig.NeverReinstalled)
+	})
+}
+
 func TestDeclaredServiceRunsAfterTheRebuild(t *testing.T) {
 	runWithEachDatabase(t, func(t *testing.T, n *databaseNode) {
 		n.newImage = databaseImage{uid: daemonID, startsAtBoot: true}

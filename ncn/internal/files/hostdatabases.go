@@ -89,7 +89,20 @@ func (b Backup) checkStoppedAndUnused(ctx context.Context, paths []string) error
 			"%s is running again, although the job has stopped it; disable whatever has started it, "+
 				"then continue the job", databases[i].Unit)
 	}
-	return b.checkUnused(ctx, paths, nil)
+
+	uses, err := b.findUses(ctx, paths)
+	if err != nil {
+		return err
+	}
+	uses = slices.DeleteFunc(uses, func(u hostservice.Use) bool { return b.isOnKeptDisk(u.Path) })
+	for _, u := range uses {
+		if slices.ContainsFunc(databases, u.BelongsTo) && !b.isWaived(u.Unit) {
+			return refuseService(u.Unit, fmt.Sprintf(
+				"process %d is still using %s, although the job has stopped %s; stop the process or its container",
+				u.PID, printable.SanitizeLine(u.Dir(), 200), u.Unit))
+		}
+	}
+	return b.RefuseUses(uses)
 }
 
 // checkHasUnit returns an error if the node has a database's data but not its unit, because we

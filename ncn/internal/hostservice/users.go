@@ -12,7 +12,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 )
 
-// Use is a host process that works in a directory, or has a file open for writing.
+// Use is a process that works in a directory, or has a file open for writing. A container also
+// uses each directory that it mounts for writing.
 type Use struct {
 	PID  int
 	Unit string // "" for a process outside any service
@@ -22,7 +23,7 @@ type Use struct {
 }
 
 // FindUses returns the uses of the absolute paths, and of everything beneath them. It ignores
-// containers and login sessions.
+// pods and login sessions.
 func FindUses(ctx context.Context, m machine.Machine, paths []string) (uses []Use, err error) {
 	if len(paths) == 0 {
 		return nil, nil
@@ -56,15 +57,20 @@ func (u Use) Dir() string {
 // IsEndedByStopping reports whether stopping the database is expected to end the use.
 func (u Use) IsEndedByStopping(s Status) bool {
 	isInDir := strings.HasPrefix(u.Path+"/", s.Dir+"/")
-	if u.Unit == "" { // Such a process may be a virtual machine that the service shuts down.
-		return isInDir && s.HasUnit()
+	// The service may shut down a virtual machine or a container that runs outside its cgroup.
+	mayBeGuest := u.Unit == "" || u.Unit == "docker.service"
+	if mayBeGuest && isInDir && s.HasUnit() {
+		return true
 	}
 
 	// A database may also write elsewhere, such as to a log. But if it does so while its declared
 	// directory is empty, the declaration probably names the wrong directory.
 	isDeclarationPlausible := isInDir || s.HasData
-	return isDeclarationPlausible && slices.Contains(s.affected, u.Unit)
+	return isDeclarationPlausible && u.BelongsTo(s)
 }
+
+// BelongsTo reports whether stopping the database stops the unit of the use.
+func (u Use) BelongsTo(s Status) bool { return slices.Contains(s.affected, u.Unit) }
 
 // OnePerUnit returns the use that most likely shows the data directory of each unit: its working
 // directory, or else its file with the shortest directory name. The result is sorted by unit.

@@ -196,6 +196,45 @@ func TestUndeclaredServiceBlocksTheRebuild(t *testing.T) {
 	})
 }
 
+// Docker's containers are outside the cgroup of the unit that runs "docker compose up".
+func TestDeclaredUnitMayRunADockerContainer(t *testing.T) {
+	t.Run("it stops the container", func(t *testing.T) {
+		rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+			addDeclaredRedis(t, n.Site, n.Machine, redisDir)
+			container := n.Machine.AddService("docker", redisDir+"/volume")
+			container.RemoveFromImage()
+			n.AfterStep("stop-for-backup", func(lifecycle.Event) { container.Stop() })
+
+			require.NoError(t, n.Rebuild())
+
+			n.RequireInService(rig.ReinstalledOnce)
+		})
+	})
+
+	t.Run("the container keeps running", func(t *testing.T) {
+		rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+			addDeclaredRedis(t, n.Site, n.Machine, redisDir)
+			n.Machine.AddService("docker", redisDir+"/volume")
+
+			require.ErrorContains(t, n.Rebuild(), "{docker.service: /var/lib/redis/volume}")
+
+			n.RequireInService(rig.NeverReinstalled)
+		})
+	})
+}
+
+// Docker leaves its containers running if live-restore is set.
+func TestProcessThatOutlivesItsDeclaredUnitKeepsTheNodeIntact(t *testing.T) {
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		addDeclaredRedis(t, n.Site, n.Machine, redisDir)
+		n.Machine.AddService(redisUnit, redisDir+"/volume") // A stop reaches only the first one.
+
+		require.ErrorContains(t, n.Rebuild(), "is still using /var/lib/redis/volume")
+
+		n.RequireInService(rig.NeverReinstalled)
+	})
+}
+
 func TestServiceInADefaultPathRaisesNoAlarm(t *testing.T) {
 	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		n.Site.BackupPaths = map[lifecycle.Role][]string{ncn.Worker: {"/root"}}
