@@ -14,7 +14,7 @@ import (
 // runServicesScript simulates services.sh.
 func (m *Machine) runServicesScript(args []string, stdout, stderr io.Writer) error {
 	if args[0] == "start" {
-		return m.startServices(strings.Fields(args[1]), stderr)
+		return m.startServices(strings.Fields(args[1]), stdout, stderr)
 	}
 
 	s := m.findService(args[1])
@@ -27,6 +27,7 @@ func (m *Machine) runServicesScript(args []string, stdout, stderr io.Writer) err
 	case args[0] == "stop":
 		s.isSuspended = s.isSuspended || s.isRunning
 		s.stop()
+		s.printIfKilled(stdout)
 	case args[0] == "chown":
 		m.renumberFiles(dir, s.uid())
 	}
@@ -43,8 +44,9 @@ func (m *Machine) findService(unit string) *Service {
 	return nil
 }
 
-func (m *Machine) startServices(units []string, stderr io.Writer) (failure error) {
+func (m *Machine) startServices(units []string, stdout, stderr io.Writer) (failure error) {
 	for _, s := range m.services {
+		s.printIfKilled(stdout)
 		isWanted := s.isSuspended || slices.Contains(units, s.unit)
 		s.isSuspended = false
 		if !isWanted || !s.isInstalled() {
@@ -56,6 +58,12 @@ func (m *Machine) startServices(units []string, stderr io.Writer) (failure error
 		}
 	}
 	return failure
+}
+
+func (s *Service) printIfKilled(w io.Writer) {
+	if s.isSuspended && s.wasKilled {
+		fmt.Fprintln(w, "killed", s.unit)
+	}
 }
 
 func (m *Machine) renumberFiles(dir string, uid int) {

@@ -29,6 +29,8 @@ type Service struct {
 	startedAt   time.Time
 	data        string
 	isSuspended bool // services.sh has stopped it in this boot
+	hangsOnStop bool
+	wasKilled   bool // the unit has Result=timeout
 }
 
 // dumpHeader starts every valid dump, as in Redis's RDB format.
@@ -72,6 +74,14 @@ func (s *Service) Stop() {
 	_ = s.whileRunning(s.stop) // Stopping a stopped unit succeeds.
 }
 
+// SetHangsOnStop sets whether the service exceeds its TimeoutStopSec, so that it is killed without
+// saving its data. As in systemd 252, the stop still succeeds (systemd.service(5)).
+func (s *Service) SetHangsOnStop(hangs bool) {
+	s.machine.cluster.mu.Lock()
+	defer s.machine.cluster.mu.Unlock()
+	s.hangsOnStop = hangs
+}
+
 // RemoveFromImage removes the service from later installations.
 func (s *Service) RemoveFromImage() {
 	s.machine.cluster.mu.Lock()
@@ -112,6 +122,7 @@ func (s *Service) start() error {
 		return lifecycle.Precondition.Errorf("%s is not available on %s", s.unit, s.machine.node.Name)
 	}
 
+	s.wasKilled = false
 	defer func() { s.hasFailed = !s.isRunning }()
 	if dir := s.machine.files[s.dir]; dir == nil || dir.UID != s.uid() {
 		return lifecycle.Precondition.Errorf("%s cannot open %s", s.unit, s.dir)
@@ -136,7 +147,8 @@ func (s *Service) stop() {
 		return
 	}
 	s.isRunning = false
-	if s.machine.files[s.dir] != nil {
+	s.wasKilled = s.hangsOnStop
+	if !s.wasKilled && s.machine.files[s.dir] != nil {
 		s.machine.files[s.dir+"/dump.rdb"] = &File{
 			Mode:    0o660,
 			Data:    []byte(dumpHeader + s.data),

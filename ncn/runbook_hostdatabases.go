@@ -65,7 +65,7 @@ func (n nodeComponents) finallyStartDatabasesIf(r *runbook, isDue func(context.C
 		Summary:      "if the job ends early, restart " + joinUnits(databases) + " unless their data was changed",
 		Help:         "Check the service's log on the node, and start the service.",
 		Precondition: n.machine.CheckIdentity,
-		Do:           func(ctx context.Context) error { return hostservice.Start(ctx, n.machine, databases) },
+		Do:           n.files.RestartDatabases,
 	}, isDue))
 	r.verifications = append(r.verifications, stepid.FinalServices) // a failure keeps the node out of service
 }
@@ -131,12 +131,15 @@ func (n nodeComponents) stopDatabasesSteps(id string, before step.Check) []lifec
 	if len(databases) == 0 {
 		return nil
 	}
+
+	// The other stops end a database whose data is about to be replaced.
+	needsData := id == stepid.StopForBackup && !n.recovery.NeedsRestore
 	return []lifecycle.Step{{
 		ID: id, Effect: lifecycle.Idempotent, Timeout: step.BackupTimeout,
 		Summary:      "stop " + joinUnits(databases),
 		Help:         "Check the service's log on the node.",
 		Precondition: before,
-		Do:           func(ctx context.Context) error { return hostservice.Stop(ctx, n.machine, databases) },
+		Do:           func(ctx context.Context) error { return n.files.StopDatabases(ctx, needsData) },
 	}}
 }
 
@@ -156,7 +159,7 @@ func (n nodeComponents) startDatabasesSteps() []lifecycle.Step {
 			if err := hostservice.FixOwners(ctx, n.machine, databases); err != nil {
 				return err
 			}
-			err := hostservice.Start(ctx, n.machine, databases)
+			_, err := hostservice.Start(ctx, n.machine, databases)
 			if errors.As(err, new(*lifecycle.ExitError)) {
 				lifecycle.SetStepWarning(ctx, err.Error())
 				return nil

@@ -32,7 +32,7 @@ func (w WaiverRule) orDefault(isSiteDefined bool) WaiverRule {
 // docs/reference/checks.md lists the built-in checks. Three more names are accepted:
 //
 //	ceph-health   tolerate Ceph warnings; Ceph must still tolerate losing the node
-//	service:UNIT  ignore a false alarm about that host service: see [Site.BackupServices]
+//	service:UNIT  ignore that host service's open files or unclean stop: see [Site.BackupServices]
 //	test:TITLE    ignore the test with that title
 //
 // A waiver never accepts a [Loss], and the safety gates for identity, disks, backups and quorum

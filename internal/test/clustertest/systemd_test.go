@@ -29,6 +29,8 @@ func (c *cluster) runServiceScripts(t *testing.T) {
 		{"socket without a client", h.restartOnlyTheSocket},
 		{"starting", h.stopUnitsThatAreStarting},
 		{"not running", h.leaveUnitsThatDoNotRun},
+		{"killed", h.reportUnitsThatTheStopKills},
+		{"earlier timeout", h.ignoreEarlierTimeouts},
 		{"start limit", h.startUnitThatFailedWithoutItsFiles},
 		{"directories", h.describeMountPointAndLink},
 	}
@@ -140,6 +142,33 @@ func (h systemdHost) leaveUnitsThatDoNotRun(t *testing.T) {
 			}
 		})
 	}
+}
+
+func (h systemdHost) reportUnitsThatTheStopKills(t *testing.T) {
+	for name, unit := range map[string]string{"timeout": "stuck@true", "failed ExecStop": "stuck@false"} {
+		t.Run(name, func(t *testing.T) {
+			t.Cleanup(func() { h.shell(t, "systemctl reset-failed "+unit) })
+			h.startUnits(t, unit+" umbrella")
+
+			first := h.runServices(t, "stop", "umbrella", "/srv/db")
+			repeated := h.runServices(t, "stop", "umbrella", "/srv/db")
+			h.runServices(t, "start", "")
+
+			require.Equal(t, "killed "+unit+".service\n", first)
+			require.Equal(t, first, repeated)
+			require.Equal(t, "active", h.listStates(t, unit))
+		})
+	}
+}
+
+func (h systemdHost) ignoreEarlierTimeouts(t *testing.T) {
+	defer h.shell(t, "systemctl reset-failed stuck@true && rm -r /run/lifecycle/stopped")
+	h.shell(t, "systemctl start stuck@true && systemctl stop stuck@true && systemctl start --no-block never-ready")
+	h.waitFor(t, "the start to time out", func() bool {
+		return h.shell(t, "systemctl show --value --property SubState never-ready") == "auto-restart"
+	})
+
+	require.Empty(t, h.runServices(t, "stop", "umbrella", "/srv/db"))
 }
 
 func (h systemdHost) startUnitThatFailedWithoutItsFiles(t *testing.T) {

@@ -61,6 +61,48 @@ func (b Backup) CheckDatabasesCanBeRestored(ctx context.Context) error {
 	return b.checkUnused(ctx, paths, databases)
 }
 
+// StopDatabases stops the declared databases. A unit that systemd had to kill may not have saved
+// its data, which is an error if needsData is true and the unit is not waived, or else a warning.
+func (b Backup) StopDatabases(ctx context.Context, needsData bool) error {
+	var tolerated []string
+	for _, s := range b.Databases {
+		killed, err := hostservice.Stop(ctx, b.Machine, s)
+		if err != nil {
+			return err
+		}
+		for _, unit := range killed {
+			if needsData && !b.isWaived(unit) && !b.isWaived(s.Unit) {
+				waiver := ServiceWaiver + unit
+				refusal := lifecycle.Precondition.Errorf(
+					"%s was killed while it was stopping, and may not have saved its data; check the data and "+
+						"raise its TimeoutStopSec (a service that is always killed can be waived as %s)", unit, waiver)
+				return lifecycle.WrapOption(refusal, "Spec.Waive["+waiver+"]")
+			}
+		}
+		tolerated = append(tolerated, killed...)
+	}
+
+	warnOfKilled(ctx, tolerated)
+	return nil
+}
+
+// RestartDatabases undoes StopDatabases. It warns of killed units, because an interrupted stop has
+// not reported them.
+func (b Backup) RestartDatabases(ctx context.Context) error {
+	killed, err := hostservice.Start(ctx, b.Machine, b.Databases)
+	if err != nil {
+		return err
+	}
+	warnOfKilled(ctx, killed)
+	return nil
+}
+
+func warnOfKilled(ctx context.Context, units []string) {
+	if len(units) > 0 {
+		lifecycle.SetStepWarning(ctx, fmt.Sprintf("systemd had to kill %.500s", strings.Join(units, ", ")))
+	}
+}
+
 // CheckSavedPathsUnused returns an error unless the declared databases are stopped, and no
 // other service is using a path of the new backup.
 func (b Backup) CheckSavedPathsUnused(ctx context.Context) error {

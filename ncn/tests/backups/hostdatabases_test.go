@@ -403,6 +403,101 @@ func TestCanceledSecondRebuildDoesNotStartAnEmptyDatabase(t *testing.T) {
 	})
 }
 
+func TestRebuildStopsIfAServiceWasKilledBeforeItSaved(t *testing.T) {
+	t.Run("until it is waived", func(t *testing.T) {
+		rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+			redis := addDeclaredRedis(t, n.Site, n.Machine, redisDir)
+			redis.SetHangsOnStop(true)
+
+			err := n.RunRebuildJob()
+
+			require.ErrorContains(t, err, "service:redis-server.service")
+			n.RequireInService(rig.NeverReinstalled)
+			requireServes(t, redis, "") // It runs again, but the orders were only in its memory.
+
+			spec := n.Spec()
+			spec.Waive = ncn.Waivers{"service:redis-server": "only a cache"}
+			require.NoError(t, n.UpdateJob(spec))
+			n.RequireInService(rig.ReinstalledOnce)
+		})
+	})
+
+	t.Run("resumed after the controller died in the stop", func(t *testing.T) {
+		rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+			redis := addDeclaredRedis(t, n.Site, n.Machine, redisDir)
+			redis.SetHangsOnStop(true)
+			n.Site.NewID = func() string { return "job" }
+			require.ErrorIs(t, ncn.Rebuild(n.KillAfter("drain"), n.Host(), ncn.Worker), lifecycle.Canceled)
+			_, err := n.Site.Exec.Run(t.Context(), lifecycle.Node{Name: n.Node}, lifecycle.Command{
+				Name: "ncn.services", Script: ncn.Scripts()["ncn.services"],
+				Args: []string{"stop", redisUnit, redisDir},
+			})
+			require.NoError(t, err)
+			requireStopped(t, redis)
+
+			n.Site.Journal = n.Cluster.Journal().Process("second")
+			n.Site.NewID = nil
+			err = rig.NewJobService(n.Site).Execute(t.Context(), "job")
+
+			require.ErrorContains(t, err, "service:redis-server.service")
+			n.RequireInService(rig.NeverReinstalled)
+			requireServes(t, redis, "")
+		})
+	})
+
+	t.Run("lost reply", func(t *testing.T) {
+		rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+			addDeclaredRedis(t, n.Site, n.Machine, redisDir).SetHangsOnStop(true)
+			var warnings []string
+			n.OnEvent = func(e lifecycle.Event) {
+				if e.Type == lifecycle.EventStep && e.Step == "stop-for-backup" {
+					n.Cluster.LoseReply(fakes.Exec.Command("ncn.services"))
+				}
+				if e.Warning {
+					warnings = append(warnings, e.Detail)
+				}
+			}
+
+			require.Error(t, n.Rebuild())
+
+			n.RequireInService(rig.NeverReinstalled)
+			require.Contains(t, warnings, "systemd had to kill redis-server.service")
+		})
+	})
+
+	t.Run("CSM", func(t *testing.T) {
+		rig.RunOnNodes(t, rig.NodeOfEachRole(), func(t *testing.T, n *rig.NodeFixture) {
+			redis := addDeclaredRedis(t, n.Site, n.Machine, redisDir)
+			redis.SetHangsOnStop(true)
+
+			require.ErrorContains(t, n.RunOp(ncn.Rebuild), "service:redis-server.service")
+
+			require.Equal(t, rig.NeverReinstalled, n.Machine.Generation())
+			requireServes(t, redis, "")
+		})
+	})
+}
+
+func TestServiceThatIsKilledOnTheNewSystemOnlyWarns(t *testing.T) {
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		redis := addDeclaredRedis(t, n.Site, n.Machine, redisDir)
+		var warned []string
+		n.OnEvent = func(e lifecycle.Event) {
+			if e.Step == "boot" {
+				redis.SetHangsOnStop(true)
+			}
+			if e.Warning {
+				warned = append(warned, e.Step)
+			}
+		}
+
+		require.NoError(t, n.Rebuild())
+
+		requireServes(t, redis, orders)
+		require.Contains(t, warned, "stop-for-restore")
+	})
+}
+
 func TestServiceDoesNotStayStoppedForALongOutageOfTheAPIServer(t *testing.T) {
 	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		redis := addDeclaredRedis(t, n.Site, n.Machine, redisDir)

@@ -2,10 +2,12 @@
 # a boot starts the services anyway.
 # Arguments: a subcommand, then its arguments.
 #   status UNIT DIRECTORY            changes nothing; see print_status. DIRECTORY may be empty.
-#   stop UNIT DIRECTORY              stops the unit, and those that belong to it, need it or would start it again
+#   stop UNIT DIRECTORY              stops the unit, and those that belong to it, need it or would start it again;
+#                                    prints "killed NAME" for each that was killed, also by an earlier "stop"
 #   chown UNIT DIRECTORY USER GROUP  gives the directory to this system's account for the service, and likewise the
 #                                    paths that follow after their number
-#   start UNITS                      starts the units that "stop" has stopped, and those on the line UNITS
+#   start UNITS                      starts the units that "stop" has stopped, and those on the line UNITS; also prints
+#                                    "killed NAME", because the start resets the evidence
 set -euf
 export LC_ALL=C
 stopped=/run/lifecycle/stopped
@@ -137,6 +139,24 @@ print_owned() {
   find /etc /var/log -xdev '(' "$@" ')' -prune -print 2>/dev/null | head -n 100 | sed 's/^/owns /'
 }
 
+# "systemctl stop" also succeeds if it kills the service. Result has only the first failure, such as that of ExecStop,
+# so also look for a main process that has ended with CLD_KILLED and SIGKILL.
+was_killed() {
+  case $(show "$1" Result) in
+  '' | success) return 1 ;;
+  timeout | oom-kill) return 0 ;;
+  esac
+  [ "$(show "$1" ExecMainCode) $(show "$1" ExecMainStatus)" = '2 9' ]
+}
+
+print_killed() {
+  for name; do
+    if [ -e "$stopped/$name" ] && [ ! -s "$stopped/$name" ] && was_killed "$name"; then
+      printf 'killed %s\n' "$name"
+    fi
+  done
+}
+
 stop_unit() {
   mkdir -p "$stopped" "$owners"
   [ -s "$owners/$unit" ] || [ ! -d "$dir" ] || stat -L -c '%u %g' "$dir" >"$owners/$unit"
@@ -147,10 +167,15 @@ stop_unit() {
   for name in $units; do
     if is_active "$name" || is_in_transition "$name"; then
       : >"$stopped/$name"
+      # A unit that is waiting to start again still has the result of its previous run.
+      if was_killed "$name" && [ "$(show "$name" ActiveState)" != deactivating ]; then
+        echo failed-earlier >"$stopped/$name"
+      fi
       add_to_batch "$name"
     fi
   done
   [ -z "$batch" ] || systemctl stop -- $batch
+  print_killed $units
 }
 
 # Packages number their accounts in the order of their installation, so the IDs in a backup may be wrong here. The right
@@ -180,6 +205,7 @@ start_units() {
   for name in $(ls "$stopped") $units; do
     is_missing "$name" || add_to_batch "$name"
   done
+  print_killed $(ls "$stopped")
   status=0
   if [ -n "$batch" ]; then
     # A unit that has failed without its data may have reached its start limit. The reset fails for unloaded units.
