@@ -73,8 +73,11 @@ func (m *Machine) renumberFiles(dir string, uid int) {
 
 	old := m.files[dir].UID
 	for _, name := range m.filesUnder(dir) {
-		if f := m.files[name]; f.UID == old {
+		switch f := m.files[name]; f.UID {
+		case old:
 			f.UID, f.GID = uid, uid
+		case uid:
+			f.UID, f.GID = old, old
 		}
 	}
 }

@@ -12,6 +12,7 @@ set -euf
 export LC_ALL=C
 stopped=/run/lifecycle/stopped
 owners=/run/lifecycle/owners
+restore_mark=/var/lib/lifecycle/files # see mark-files.sh
 
 show() { systemctl show --property="$2" --value -- "$1"; }
 list() { show "$1" "$2" | sed 's/"//g; s/\\\\/\\/g'; } # systemctl quotes the names in a list that have a backslash
@@ -159,7 +160,11 @@ print_killed() {
 
 stop_unit() {
   mkdir -p "$stopped" "$owners"
-  [ -s "$owners/$unit" ] || [ ! -d "$dir" ] || stat -L -c '%u %g' "$dir" >"$owners/$unit"
+  # Only the first stop before a "chown" sees the image's directory. The later ones may see the restored one.
+  if [ ! -s "$owners/$unit" ] || [ -e "$owners/$unit,done" ]; then
+    { stat -L -c '%u %g' "$dir" 2>/dev/null || echo 0 0; } >"$owners/$unit"
+    rm -f "$owners/$unit,done"
+  fi
   if is_missing "$unit"; then return; fi
 
   find_affected "$unit"
@@ -182,21 +187,46 @@ stop_unit() {
 # ones are those of the directory that "stop" has found, or else those of the accounts with the old names.
 change_owner() {
   [ -d "$dir" ] || return 0
+  account=$(show "$unit" User 2>/dev/null) || account=
+  if has_foreign_ids; then return; fi
+
+  mkdir -p "$owners"
   uid=0 gid=0
   [ ! -s "$owners/$unit" ] || read -r uid gid <"$owners/$unit"
-  [ "$uid" != 0 ] || uid=$(id -u -- "$user" 2>/dev/null) || uid=0
+  [ "$uid" != 0 ] || uid=$(id -u -- "${user:-$account}" 2>/dev/null) || uid=0 # a dead node has reported no names
   [ "$gid" != 0 ] || gid=$(getent group -- "$group" 2>/dev/null | cut -d: -f3)
-  old_uid=$(stat -L -c %u "$dir") old_gid=$(stat -L -c %g "$dir")
-  for path in "$@" "$dir/"; do # the directory itself changes last, so that an interrupted change is repeated
-    renumber "$path" -user "$old_uid" "$uid" chown
-    renumber "$path" -group "$old_gid" "${gid:-0}" chgrp
-  done
-  rm -f "$owners/$unit"
+  renumber chown -user "$(stat -L -c %u "$dir")" "$uid" "$@"
+  renumber chgrp -group "$(stat -L -c %g "$dir")" "${gid:-0}" "$@"
+  : >"$owners/$unit,done"
 }
+
+# Containers and NFS clients have their own accounts, so their IDs match a name on the node only by chance.
+has_foreign_ids() {
+  [ -z "$account" ] || [ "$account" != "$user" ] || return 1
+  program=$(show "$unit" ExecStart 2>/dev/null | sed -n '1{s/ ;.*//; s|.*/||; p;}')
+  case " $unit $program" in *' docker'* | *' podman'* | *' nfs'*) ;; *) return 1 ;; esac
+}
+
+# renumber COMMAND TEST OLD NEW PATH... Restored files in the directory that already have the new ID belong to someone
+# else, so they get the old one. They are listed once and the directory changes last, so that a repetition is safe.
 renumber() {
-  if [ -e "$1" ] && [ "$3" != "$4" ] && [ "$3" != 0 ] && [ "$4" != 0 ]; then
-    find "$1" -depth "$2" "$3" -exec "$5" -h "$4" {} +
+  change=$1 test=$2 old=$3 new=$4 others=$owners/$unit,$1
+  shift 4
+  if [ "$old" != "$new" ] && [ "$old" != 0 ] && [ "$new" != 0 ]; then
+    if [ ! -e "$others" ]; then
+      is_restored= # as opposed to written by an action since
+      [ ! -e "$restore_mark" ] || is_restored="! -cnewer $restore_mark"
+      find "$dir/" "$test" "$new" $is_restored -print0 >"$others.new"
+      mv "$others.new" "$others"
+    fi
+    for path in "$@" "$dir/"; do
+      [ ! -e "$path" ] || find "$path" -depth "$test" "$old" ! -samefile "$dir/" -exec "$change" -h "$new" {} +
+    done
+    xargs -0 -r sh -ec 'for file; do [ ! -e "$file" ] && [ ! -L "$file" ] || printf "%s\0" "$file"; done' - <"$others" |
+      xargs -0 -r "$change" -h "$old"
+    "$change" "$new" "$dir/"
   fi
+  rm -f "$others"
 }
 
 start_units() {

@@ -1,0 +1,138 @@
+package hostservice
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle/ncn/internal/machine"
+)
+
+// newSystem is a new installation beneath a directory. Its database "app" keeps its data in
+// lib/data, and had the account "app" on the old system.
+type newSystem struct {
+	t    *testing.T
+	root string
+	db   Database
+
+	accountID int    // of "app" on this system
+	standIns  string // shell functions that replace programs
+}
+
+func installSystem(t *testing.T, accountID int) *newSystem {
+	if os.Geteuid() != 0 {
+		t.Skip("needs root")
+	}
+	_, root := newLocalMachine(t)
+	db := Database{Unit: "app", Dir: root + "/lib/data", User: "app"}
+	return &newSystem{t: t, root: root, db: db, accountID: accountID}
+}
+
+func (s *newSystem) machine() machine.Machine {
+	prelude := fmt.Sprintf("id() { [ \"$3\" = app ] && echo %d; }\n%s\nset -euf", s.accountID, s.standIns)
+	replace := []string{"set -euf", prelude, "/var/lib/lifecycle/files", s.root + "/mark"}
+	return machine.Machine{Exec: localShell{root: s.root, replace: replace}}
+}
+
+// shell runs a script, in which "put ID PATH..." creates directories with that owner and group.
+func (s *newSystem) shell(script string) string {
+	const put = `put() { id=$1; shift; install -d -o "$id" -g "$id" "$@"; }; `
+	cmd := exec.CommandContext(s.t.Context(), "sh", "-ec", put+script)
+	cmd.Dir = s.root
+	out, err := cmd.CombinedOutput()
+	require.NoError(s.t, err, "%s", out)
+	return strings.Join(strings.Fields(string(out)), " ")
+}
+
+func (s *newSystem) stop() {
+	_, err := Stop(s.t.Context(), s.machine(), s.db)
+	require.NoError(s.t, err)
+}
+
+func (s *newSystem) fixOwners() error { return FixOwners(s.t.Context(), s.machine(), []Database{s.db}) }
+
+// The image creates the service's account, but not its directory.
+func TestRestoredDirectoryBelongsToTheServicesNewAccount(t *testing.T) {
+	for name, oldID := range map[string]string{"system account": "101", "ordinary account": "1001"} {
+		t.Run(name, func(t *testing.T) {
+			s := installSystem(t, 102)
+			s.stop()
+			s.shell("put " + oldID + " lib/data lib/data/table")
+			s.stop() // before the kept disks are mounted
+
+			require.NoError(t, s.fixOwners())
+
+			require.Equal(t, "102 102", s.shell("stat -c %u lib/data lib/data/table"))
+		})
+	}
+
+	t.Run("the node was dead, so only its unit names the account", func(t *testing.T) {
+		s := installSystem(t, 102)
+		s.db.User = ""
+		s.standIns = `systemctl() { case $2 in *=User) echo app ;; *) echo not-found ;; esac; }`
+		s.stop()
+		s.shell("put 101 lib/data")
+
+		require.NoError(t, s.fixOwners())
+
+		require.Equal(t, "102", s.shell("stat -c %u lib/data"))
+	})
+}
+
+// In the new image, the name of the directory's owner has the ID of another user's files.
+func TestRebuildDoesNotMergeTheOwnersOfAnExport(t *testing.T) {
+	// NFS clients and containers do not use the node's accounts.
+	for unit, want := range map[string]string{"nfs-server": "1000 1001", "docker": "1000 1001", "smbd": "1001 1000"} {
+		t.Run(unit, func(t *testing.T) {
+			s := installSystem(t, 1001)
+			s.db.Unit = unit
+			s.shell("put 0 lib/data")
+			s.stop()
+			s.shell("put 1000 lib/data lib/data/first; put 1001 lib/data/second")
+
+			require.NoError(t, s.fixOwners())
+
+			require.Equal(t, want, s.shell("stat -c %u lib/data/first lib/data/second"))
+		})
+	}
+}
+
+func TestFixOwnersCanBeRepeated(t *testing.T) {
+	for name, interruption := range map[string]string{
+		"before the configuration": `find() { case $1 in */etc) exit 1 ;; esac; command find "$@"; }`,
+		"before the other user":    `xargs() { exit 1; }`,
+		"before the directory":     `chown() { exit 1; }`,
+		"before the last group":    `chgrp() { exit 1; }`,
+		"after the end":            `trap 'exit 1' EXIT`,
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := installSystem(t, 103) // The image's directory counts, rather than the old name.
+			s.db.Owned = []string{s.root + "/lib", s.root + "/etc"}
+			s.shell("put 102 lib/data etc/default")
+			s.stop()
+			s.shell("put 101 lib lib/data lib/data/table etc; put 102 lib/data/other")
+			s.standIns = interruption
+			require.Error(t, s.fixOwners())
+
+			s.standIns = ""
+			require.NoError(t, s.fixOwners())
+
+			require.Equal(t, "102:102", s.shell("stat -c %u:%g lib lib/data lib/data/table etc etc/default | uniq"))
+			require.Equal(t, "101:101", s.shell("stat -c %u:%g lib/data/other"))
+		})
+	}
+}
+
+func TestFixOwnersLeavesWhatAnActionGaveToTheNewAccount(t *testing.T) {
+	s := installSystem(t, 102)
+	s.stop()
+	s.shell("put 101 lib/data; touch -d '1 minute ago' mark; put 102 lib/data/keys")
+
+	require.NoError(t, s.fixOwners())
+
+	require.Equal(t, "102 102", s.shell("stat -c %u lib/data lib/data/keys"))
+}
