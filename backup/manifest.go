@@ -45,7 +45,8 @@ type Manifest struct {
 	Partial bool            `json:"partial,omitempty"` // some of the host's files are missing; see [Info]
 	Base    string          `json:"base,omitempty"`
 	// InUse lists the directories that were in use while they were copied, so their copies may be
-	// inconsistent. It is not encrypted.
+	// inconsistent. A file that was saved without its directory can be listed too. The list is not
+	// encrypted.
 	InUse []string `json:"inUse,omitempty"`
 
 	Sum string `json:"sum"` // SHA-256 of the manifest with an empty sum, in hex

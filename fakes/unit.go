@@ -12,7 +12,7 @@ import (
 )
 
 // Unit describes a systemd service or mount that keeps no data. By default, it is enabled and
-// healthy. Only the check services sees such a unit; for a database, use [Machine.AddService].
+// healthy. Only the "services" check sees such a unit; for a database, use [Machine.AddService].
 type Unit struct {
 	// Exits makes a service "active (exited)" instead of running, like nftables.service.
 	Exits bool

@@ -256,8 +256,8 @@ type Pod struct {
 	// Restarts is the sum of the restart counts of Containers. A reboot of the node counts as a
 	// restart of each.
 	Restarts int
-	// Restarted is the latest restart of any container that is running now, by the node's clock. It
-	// is zero if none of them has restarted.
+	// Restarted is the time of the latest restart among the running containers, by the node's
+	// clock. It is zero if none of them has restarted.
 	Restarted time.Time
 	// ToleratesCordon is true if the pod can start on a cordoned node: it tolerates
 	// node.kubernetes.io/unschedulable, or it was created with spec.nodeName and so bypassed the

@@ -31,7 +31,8 @@ func nothingBlocksShutdown(ctx context.Context, t Task) error {
 	}
 
 	programs, err := hostservice.ListInhibitors(ctx, t.site.newMachine(t.Node))
-	// A node that was already unreachable may need the reboot. Any other may be updating its sshd.
+	// A node that was already unreachable may need the reboot, so it passes. On any other node, the
+	// error may mean that a package manager is updating sshd.
 	if err != nil && t.wasReachable {
 		return err
 	}

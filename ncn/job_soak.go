@@ -162,7 +162,7 @@ func (b batch) checkSoak(ctx context.Context, h scheduler.DoneHost) error {
 }
 
 // checkServiceRestarts returns an error if a systemd service has kept crashing since the canary's
-// run passed the check services.
+// run passed the "services" check.
 func (b batch) checkServiceRestarts(ctx context.Context, h scheduler.DoneHost, own history) error {
 	data := own.lastAttempt(checkStepID(checkServices, Return)).Data
 	if data == nil || b.spec.waiversOf(h.Host).hasWaiver(checkServices) {

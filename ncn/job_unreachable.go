@@ -70,7 +70,7 @@ func (p *poolProber) beginRound() {
 	}
 }
 
-// probe logs in to the hosts, and returns those whose probe ctx has cut short. They must not count
+// probe logs in to the hosts, and returns those left unprobed when ctx ended. They must not count
 // as unreachable, because the scheduler starts an unavailable host even if the limit is used up.
 func (p *poolProber) probe(ctx context.Context, hosts []string) (unprobed []string) {
 	type result struct{ isReachable, isCutShort bool }
@@ -98,7 +98,8 @@ func (p *poolProber) probe(ctx context.Context, hosts []string) (unprobed []stri
 	return unprobed
 }
 
-// hasExpired also compares the deadline, because a socket can time out just before its context.
+// hasExpired reports whether ctx has ended or is past its deadline. A socket can time out just
+// before its context does.
 func hasExpired(ctx context.Context) bool {
 	deadline, hasDeadline := ctx.Deadline()
 	isOverdue := hasDeadline && !time.Now().Before(deadline)

@@ -120,7 +120,7 @@ func Uncordon(ctx context.Context, h Host, opts ...Option) error {
 // Unlock checks a node that a run left locked, returns it to service, and releases its lock: see
 // [Site.MaintenanceLocks]. A cordon set by an operator or by [Drain] is kept. Unlock runs the
 // [Returned] actions; any other pending action blocks it unless you [Waive] that action. Unlock
-// also lets a rollout proceed if the node, or one of its pods, has restarted during a soak.
+// also lets a rollout proceed if the node, a pod or a service has restarted during a soak.
 //
 // With [Force], Unlock checks nothing and drops all pending actions and checks. A node that is out
 // of service then stays cordoned.

@@ -171,7 +171,7 @@ func (p *planner) readSavedPaths(ctx context.Context) (err error) {
 	return err
 }
 
-// readLiveDataToReplace stores the data of running services that a separate restore replaces.
+// readLiveDataToReplace records which running services' data a separate restore would replace.
 func (p *planner) readLiveDataToReplace(ctx context.Context) (err error) {
 	if len(p.facts.Databases) > 0 {
 		p.facts.ReplacesLiveData, err = p.newBackup().FindLiveDataToReplace(ctx)

@@ -19,8 +19,9 @@ type Timeouts struct {
 	Drain time.Duration
 	// Capacity limits the wait for another worker that can take the pods. Default: 1 hour.
 	Capacity time.Duration
-	// Services limits each wait for Ceph, databases, pods, and systemd and platform services.
-	// Default: 20 minutes, or 15 for platform services and Postgres switchovers.
+	// Services limits each wait for Ceph, databases, pods, shutdown inhibitors, and systemd and
+	// platform services. Default: 20 minutes, or 15 for platform services and Postgres
+	// switchovers.
 	Services time.Duration
 	// MinReady is how long DaemonSet pods and static pods must stay ready, and systemd services
 	// must keep running, to pass their checks. Default: 12 times [Site].SettleTime, or 60 seconds.

@@ -51,7 +51,7 @@ func (p properties) restarts() int {
 	return n
 }
 
-// keepsRestarting reports whether the service restarts habitually, like a getty on a missing port.
+// keepsRestarting reports whether the service is in a restart loop, like a getty on a missing port.
 // An old burst of restarts, such as during an outage of its database, does not count.
 func (p properties) keepsRestarting() bool {
 	const minRestarts, maxUptime = 10, time.Hour
@@ -164,7 +164,7 @@ func (s Sample) Check(earlier Sample) error {
 
 	for _, name := range s.baseline.Active {
 		unit := s.units[name]
-		// A service that restarts habitually may spend most of its time waiting for RestartSec.
+		// A service in a restart loop may spend most of its time waiting for RestartSec.
 		isBetweenRuns := earlier.units[name].isRunning() && unit.awaitsRestart()
 		isExcused := isBetweenRuns || unit.isIdle() || unit.wasSkipped() || s.isDropped(name)
 		if !unit.isActive() && !isExcused {
@@ -212,7 +212,7 @@ func newFault(unit, problem string) error {
 }
 
 // isDropped reports whether a unit of the baseline is gone. A running service must have been
-// removed. For the others, it is enough that the boot no longer starts them, as with cloud-init.
+// removed. For the others, it is enough that they no longer start at boot, as with cloud-init.
 func (s Sample) isDropped(name string) bool {
 	unit := s.units[name]
 	if unit.isRemoved() {

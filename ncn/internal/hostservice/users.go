@@ -69,7 +69,7 @@ func (u Use) IsEndedByStopping(s Status) bool {
 	return isDeclarationPlausible && u.BelongsTo(s)
 }
 
-// BelongsTo reports whether stopping the database stops the unit of the use.
+// BelongsTo reports whether stopping the database stops the process's unit.
 func (u Use) BelongsTo(s Status) bool { return slices.Contains(s.affected, u.Unit) }
 
 // OnePerUnit returns the use that most likely shows the data directory of each unit: its working
