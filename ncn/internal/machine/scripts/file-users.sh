@@ -53,6 +53,7 @@ uses=$(list_links $containers $services 2>/dev/null | PATHS=$paths CONTAINERS="$
     unit = "-"
     file = pid "/cgroup"
     while (unit != "docker.service" && (getline line < file) > 0) {
+      is_alive[pid] = 1
       if (line !~ /^[0-9]+:(name=systemd)?:/) continue
       if (is_container(pid)) { # It may have units of its own, which the host cannot stop.
         if (line ~ /\/libpod-/) is_podman = 1
@@ -98,7 +99,7 @@ uses=$(list_links $containers $services 2>/dev/null | PATHS=$paths CONTAINERS="$
     for (i = 1; i < count; i += 2) {
       if (!is_under(used, paths[i + 1])) continue
       found = unit_of(pid) " " paths[i] substr(used, length(paths[i + 1]) + 1)
-      if (!seen[found]++) print pid, found
+      if (is_alive[pid] && !seen[found]++) print pid, found # An exited process would seem to have no unit.
     }
   }
   function report_location(pid, location,  point, used) {
