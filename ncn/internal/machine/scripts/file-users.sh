@@ -48,11 +48,12 @@ uses=$(list_links $containers $services 2>/dev/null | PATHS=$paths CONTAINERS="$
   function parent_of(path) { sub(/\/[^\/]*$/, "", path); return path }
   function decode(path) { gsub(/\\040/, " ", path); return path == "/" ? "" : path }
 
-  function unit_of(pid,  file, line, unit, is_podman) {
+  # Uses cat, because mawk aborts on the read error that it gets if the process has just exited.
+  function unit_of(pid,  reader, line, unit, is_podman) {
     if (pid in units) return units[pid]
     unit = "-"
-    file = pid "/cgroup"
-    while (unit != "docker.service" && (getline line < file) > 0) {
+    reader = "cat 2>/dev/null " pid "/cgroup"
+    while (unit != "docker.service" && (reader | getline line) > 0) {
       is_alive[pid] = 1
       if (line !~ /^[0-9]+:(name=systemd)?:/) continue
       if (is_container(pid)) { # It may have units of its own, which the host cannot stop.
@@ -67,11 +68,11 @@ uses=$(list_links $containers $services 2>/dev/null | PATHS=$paths CONTAINERS="$
         sub(/\/$/, "", unit)
       }
     }
-    close(file)
+    close(reader)
     if (unit == "-" && is_podman) { # Its ancestor conmon stays in the unit that has started it.
-      file = pid "/status"
-      while ((getline line < file) > 0) if (sub(/^PPid:\t/, "", line)) unit = unit_of(line)
-      close(file)
+      reader = "cat 2>/dev/null " pid "/status"
+      while ((reader | getline line) > 0) if (sub(/^PPid:\t/, "", line)) unit = unit_of(line)
+      close(reader)
     }
     return units[pid] = unit
   }
