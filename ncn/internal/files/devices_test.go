@@ -2,10 +2,12 @@ package files
 
 import (
 	"archive/tar"
+	"bufio"
 	"bytes"
 	"io"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 )
@@ -49,4 +51,17 @@ func TestRepackingDoesNotHideDamage(t *testing.T) {
 			require.Error(t, err)
 		})
 	}
+}
+
+// tar.Reader reports no format for a POSIX header from GNU tar whose name is not ASCII.
+func TestRepackingKeepsFractionalTimes(t *testing.T) {
+	modified := time.Unix(100, 900_000_000)
+	h := &tar.Header{Name: "srv/café", ModTime: modified, PAXRecords: map[string]string{"mtime": "100.9"}}
+	var archive bytes.Buffer
+
+	require.NoError(t, Backup{}.copyEntry(tar.NewWriter(&archive), h, bufio.NewReader(strings.NewReader(""))))
+
+	copied, err := tar.NewReader(&archive).Next()
+	require.NoError(t, err)
+	require.Equal(t, modified, copied.ModTime)
 }

@@ -207,6 +207,9 @@ func (b Backup) copyEntry(out *tar.Writer, h *tar.Header, content *bufio.Reader)
 			"/%s has encryption keys of secrets; move it out of the backup's paths, %s",
 			h.Name, staticpod.KeysRemedy)
 	}
+	if h.Format == tar.FormatUnknown && len(h.PAXRecords) > 0 { // The writer would round the time.
+		h.Format = tar.FormatPAX
+	}
 	if err := out.WriteHeader(h); err != nil {
 		return err
 	}
