@@ -2,6 +2,7 @@ package ncn
 
 import (
 	"context"
+	"maps"
 	"slices"
 
 	"github.com/ncnkit/lifecycle"
@@ -16,6 +17,21 @@ import (
 // unavailable for other reasons, plus the job's own nodes whose locks have no owner, so that those
 // go first. The other locks are counted when a node is reserved.
 func (ts *turns) listUnavailable(ctx context.Context) ([]lifecycle.Disruption, error) {
+	wasReachable := maps.Clone(ts.pool.isReachable)
+	out, err := ts.sampleUnavailable(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	hasJustDied := func(d lifecycle.Disruption) bool { return wasReachable[d.Host] && !ts.pool.isReachable[d.Host] }
+	if slices.ContainsFunc(out, hasJustDied) { // Hosts often fail together, so probe all of them.
+		clear(ts.pool.isReachable)
+		return ts.sampleUnavailable(ctx)
+	}
+	return out, nil
+}
+
+func (ts *turns) sampleUnavailable(ctx context.Context) ([]lifecycle.Disruption, error) {
 	return ts.mergeWithLockTable(ctx, func(ctx context.Context) ([]lifecycle.Disruption, error) {
 		out, err := ts.batch.site.UnavailableNodes(ctx)
 		if err != nil {

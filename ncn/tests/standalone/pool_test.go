@@ -130,3 +130,21 @@ func TestLargePoolNoticesAHostThatDiesDuringTheJob(t *testing.T) {
 		})
 	}
 }
+
+// One round of probes sees only a third of the dead hosts, which is less than the limit.
+func TestLargePoolCountsEveryHostOfAFailedRack(t *testing.T) {
+	rig.Run(t, sshOnly(60), func(t *testing.T, f *rig.Fixture) {
+		f.Site.Limits.DisruptionDeadline = 10 * time.Minute
+		f.Site.Limits.MaxUnavailable = 10
+		hosts := listHosts(60)
+		f.After("reboot", func() {
+			for _, host := range hosts[48:] {
+				f.Machine(host).Crash()
+			}
+		})
+
+		require.Error(t, f.RebootWith(rollout.Policy{Canary: 1, MaxConcurrent: 10}, hosts...))
+
+		require.Equal(t, []string{"host1"}, listRebooted(f))
+	})
+}
