@@ -75,9 +75,10 @@ func TestResumedRebootLooksForInhibitorsAgain(t *testing.T) {
 func TestFailedLoginDoesNotEndTheWaitForInhibitors(t *testing.T) {
 	rig.Run(t, sshOnly(1), func(t *testing.T, f *rig.Fixture) {
 		apt := startApt(f.Machine("host1"))
-		outageEnds := time.Now().Add(time.Minute)
+		began := time.Now()
 		f.OnCall(func(call fakes.Call) error {
-			if call.Name == "ncn.inhibitors" && time.Now().Before(outageEnds) {
+			minute := int(time.Since(began).Minutes())
+			if call.Name == "ncn.inhibitors" && minute%10 < 2 { // at the start, and late in the wait
 				return lifecycle.Unavailable.Errorf("connection refused")
 			}
 			return nil
@@ -86,6 +87,16 @@ func TestFailedLoginDoesNotEndTheWaitForInhibitors(t *testing.T) {
 		require.NoError(t, f.Reboot("host1"))
 
 		require.False(t, apt.wasInterrupted())
+	})
+}
+
+func TestHostThatDiesBeforeItsShutdownIsStillPoweredOn(t *testing.T) {
+	rig.Run(t, fakes.Layout{Standalone: 1}, func(t *testing.T, f *rig.Fixture) {
+		f.After("safe-to-stop", f.Machine("host1").Crash)
+
+		require.NoError(t, f.Reboot("host1"))
+
+		require.True(t, f.Machine("host1").IsUp())
 	})
 }
 
