@@ -26,7 +26,7 @@ func (s *Site) servicesCheck() Check {
 		Name: checkServices, Roles: []lifecycle.Role{lifecycle.Standalone}, Waiver: Waivable,
 		Timeout: s.Timeouts.stepTimeouts().ForServices() + s.minReady(), Run: servicesAreStable,
 		Summary: "the previously running services are up and stable",
-		Help:    "Repair and start the service, then continue the job. If it is no longer needed, waive this check.",
+		Help:    "Repair and start the unit, then continue the job. If it is no longer needed, waive this check.",
 	}
 }
 

@@ -112,6 +112,8 @@ type Services struct {
 	Running []string `json:"running,omitempty"`
 	Active  []string `json:"active,omitempty"` // mounts, and services that had exited or kept restarting
 	Others  []string `json:"others,omitempty"` // not active, so their failure is not the update's fault
+	// Cycling are those of Running that already restarted regularly, such as once an hour.
+	Cycling []string `json:"cycling,omitempty"`
 }
 
 // PendingItem is an action or a check that must succeed before a lock can be released.

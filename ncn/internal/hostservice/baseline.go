@@ -51,12 +51,12 @@ func (p properties) restarts() int {
 	return n
 }
 
-// keepsRestarting reports whether the service is in a restart loop, like a getty on a missing port.
-// An old burst of restarts, such as during an outage of its database, does not count.
-func (p properties) keepsRestarting() bool {
-	const minRestarts, maxUptime = 10, time.Hour
+// keepsRestarting reports whether systemd has restarted the service many times, most recently
+// within the given period. The period excludes an old burst, such as from an outage of a database.
+func (p properties) keepsRestarting(period time.Duration) bool {
+	const minRestarts = 10
 	started, err := time.Parse("Mon 2006-01-02 15:04:05 MST", p["ExecMainStartTimestamp"])
-	return err == nil && p.restarts() >= minRestarts && time.Since(started) < maxUptime
+	return err == nil && p.restarts() >= minRestarts && time.Since(started) < period
 }
 
 // isIdle reports whether the service has exited cleanly, and its socket or timer can start it
@@ -82,10 +82,13 @@ func (s Sample) NewBaseline() (baseline Baseline) {
 		case unit.isRemoved(): // It counts as new if an update installs it.
 		case !unit.isActive() || onlyWaits:
 			baseline.Others = append(baseline.Others, name)
-		case unit.isRunning() && !unit.keepsRestarting():
-			baseline.Running = append(baseline.Running, name)
-		default:
+		case !unit.isRunning() || unit.keepsRestarting(5*time.Minute): // like a getty on a missing port
 			baseline.Active = append(baseline.Active, name)
+		default:
+			baseline.Running = append(baseline.Running, name)
+			if unit.keepsRestarting(time.Hour) {
+				baseline.Cycling = append(baseline.Cycling, name)
+			}
 		}
 	}
 	return baseline
@@ -203,7 +206,7 @@ func (s Sample) CountRestarts() map[string]int {
 // counts. It omits those that kept restarting before the disruption.
 func (s Sample) ListRestarting(before map[string]int) []string {
 	return slices.DeleteFunc(s.listExpectedStable(), func(name string) bool {
-		return s.units[name].restarts()-before[name] < 2
+		return s.units[name].restarts()-before[name] < 2 || slices.Contains(s.baseline.Cycling, name)
 	})
 }
 

@@ -97,6 +97,13 @@ func TestCanaryWhoseServiceKeepsCrashing(t *testing.T) {
 		require.NoError(t, rebootWithCanary(f))
 	})
 
+	rig.Subtest(t, "nor is a slow one", sshOnly(2), func(t *testing.T, f *rig.Fixture) {
+		f.Machine("host1").SetUnit("shop.service", fakes.Unit{CrashInterval: 10 * time.Minute})
+		f.Wait(2*time.Hour + 8*time.Minute)
+
+		require.NoError(t, rebootWithCanary(f))
+	})
+
 	rig.Subtest(t, "an unlock accepts the crashes", sshOnly(2), func(t *testing.T, f *rig.Fixture) {
 		crashAfterReboot(f, 3*time.Minute)
 		unlocked := make(chan error, 1)

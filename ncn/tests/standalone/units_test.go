@@ -102,3 +102,15 @@ func TestGettyThatHasAlwaysRespawnedDoesNotFailTheHost(t *testing.T) {
 		require.NoError(t, f.Reboot("host1"))
 	})
 }
+
+// Queue workers often exit once an hour on purpose, as with RuntimeMaxSec.
+func TestWorkerThatRestartsHourlyMustNotCrashLoop(t *testing.T) {
+	rig.Run(t, sshOnly(1), func(t *testing.T, f *rig.Fixture) {
+		machine := f.Machine("host1")
+		machine.SetUnit("worker.service", fakes.Unit{CrashInterval: time.Hour})
+		f.Wait(24*time.Hour + 30*time.Minute)
+		update := addUpdate(f, func() { machine.SetUnit("worker.service", fakes.Unit{CrashInterval: 5 * time.Second}) })
+
+		rig.RequireFailedCheck(t, f.Reboot("host1", update), "services")
+	})
+}
