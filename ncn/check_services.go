@@ -15,7 +15,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 )
 
-// This file has the check services, which compares a node's systemd services with a baseline from
+// This file has the "services" check, which compares a node's systemd units with a baseline from
 // before its disruption. runbook_baseline.go records that baseline.
 
 const checkServices = "services"

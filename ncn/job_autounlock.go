@@ -15,8 +15,8 @@ import (
 // This file releases abandoned locks whose nodes pass their checks, and marks skipped ones.
 
 // autoUnlockIfDue tries to release locks that have no owner, at most once in 12 polling intervals.
-// It pauses longer after a slow failure, which has probably added a failed job to the journal. It
-// reports whether it has tried.
+// It backs off after a slow failure, so that failed unlock jobs do not fill the journal. It reports
+// whether it has tried.
 func (b batch) autoUnlockIfDue(ctx context.Context, t *turn, stuck []disruption.Lock) bool {
 	began := time.Now()
 	if len(stuck) == 0 || began.Before(t.nextAutoUnlock) {

@@ -60,7 +60,8 @@ type Site struct {
 	//
 	// A rebuild, wipe or restore stops these services while it copies their data, and a restore
 	// replaces each directory as a whole. A rebuilt node returns to service only if those that ran
-	// before are running. Any other service that uses a path in BackupPaths blocks the rebuild. An
+	// before are running. The rebuild stops before it erases anything if systemd has to kill one of
+	// them, or if another service or a container outside Kubernetes uses a path in BackupPaths. An
 	// entry is ignored on a node that has neither its unit nor data in its directory.
 	BackupServices map[string]string
 

@@ -64,7 +64,7 @@ type Spec struct {
 	// Actions and Checks add entries from [Site.Actions] and [Site.Checks], or pass parameters to
 	// those that always apply. Checks can also name "new-pods", so that a reboot or a rebuild
 	// verifies that the node can start a pod, as [Maintain] does. Name "services" to check the
-	// node's systemd services, which is the default for [Standalone] hosts.
+	// node's systemd services and mounts, which is the default for [Standalone] hosts.
 	Actions []Use `json:"actions,omitempty"`
 	Checks  []Use `json:"checks,omitempty"`
 	// If limits a reboot or maintenance to the nodes on which the named [Condition] holds. A reboot

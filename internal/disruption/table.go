@@ -112,7 +112,8 @@ type Services struct {
 	Running []string `json:"running,omitempty"`
 	Active  []string `json:"active,omitempty"` // mounts, and services that had exited or kept restarting
 	Others  []string `json:"others,omitempty"` // not active, so their failure is not the update's fault
-	// Cycling are those of Running that already restarted regularly, such as once an hour.
+	// Cycling lists the services in Running that were already restarting regularly, such as once
+	// an hour. A soak ignores their restarts.
 	Cycling []string `json:"cycling,omitempty"`
 }
 

@@ -17,7 +17,7 @@ import (
 // This file keeps a rebuild from saving or restoring a directory that a host database is using.
 // Comparing files is not enough, because a database may write its data only when it shuts down.
 
-// ServiceWaiver is the prefix of the waiver for a false alarm about a unit, whose name follows it.
+// ServiceWaiver, followed by a unit's name, waives that unit's open files and its unclean stop.
 const ServiceWaiver = "service:"
 
 // unknownUnit stands for the processes outside any service in the name of a waiver.
@@ -62,7 +62,7 @@ func (b Backup) CheckDatabasesCanBeRestored(ctx context.Context) error {
 }
 
 // StopDatabases stops the declared databases. A unit that systemd had to kill may not have saved
-// its data, which is an error if needsData is true and the unit is not waived, or else a warning.
+// its data. That is an error if needsData is true and the unit is not waived, otherwise a warning.
 func (b Backup) StopDatabases(ctx context.Context, needsData bool) error {
 	var tolerated []string
 	for _, s := range b.Databases {

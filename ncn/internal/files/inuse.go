@@ -42,8 +42,8 @@ func (b Backup) copyFiles(ctx context.Context, paths []string, w io.Writer) (tar
 // during the copy. A file that is saved without its directory is marked itself. Only a scheduled
 // backup tolerates changes, and only outside the default paths.
 func (b Backup) locateChanges(ctx context.Context, changed []string) (dirs []string, err error) {
-	// Tar reports files and directories alike. NAME/. exists only for a directory, so the node
-	// hashes no file.
+	// tar does not say which names are directories. Asking for NAME/., which exists only for a
+	// directory, finds that out without making the node compute the checksums of the files.
 	var asDirs []string
 	for _, name := range changed {
 		asDirs = append(asDirs, name+"/.")

@@ -191,7 +191,7 @@ func (s Sample) Check(earlier Sample) error {
 // listExpectedStable returns the units whose restarts count as failures.
 func (s Sample) listExpectedStable() []string { return slices.Concat(s.baseline.Running, s.listNew()) }
 
-// CountRestarts returns the counts that [Sample.ListRestarting] needs later. It omits zeros.
+// CountRestarts returns the nonzero restart counts by unit, for a later [Sample.ListRestarting].
 func (s Sample) CountRestarts() map[string]int {
 	counts := map[string]int{}
 	for _, name := range s.listExpectedStable() {
@@ -214,8 +214,8 @@ func newFault(unit, problem string) error {
 	return lifecycle.Precondition.Errorf("%s %s; see journalctl -u %[1]s", unit, problem)
 }
 
-// isDropped reports whether a unit of the baseline is gone. A running service must have been
-// removed. For the others, it is enough that they no longer start at boot, as with cloud-init.
+// isDropped reports whether a unit of the baseline has been removed. A unit in Baseline.Active also
+// counts if it is stopped and no longer starts at boot, like cloud-init after its first run.
 func (s Sample) isDropped(name string) bool {
 	unit := s.units[name]
 	if unit.isRemoved() {
