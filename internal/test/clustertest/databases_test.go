@@ -16,6 +16,9 @@ const (
 	// Debian's /usr/bin/psql is a Perl program, which is slow without KVM.
 	psql = "setpriv --reuid postgres /usr/lib/postgresql/15/bin/psql --quiet --no-align --tuples-only --command "
 
+	dumps   = "/var/backups/postgresql"
+	dumpAll = "cd / && setpriv --reuid postgres /usr/lib/postgresql/15/bin/pg_dumpall --file " + dumps + "/all.sql"
+
 	// listInvocations prints IDs that change whenever a database starts.
 	listInvocations = "systemctl show --value --property InvocationID postgresql@15-main redis-server"
 	listAccounts    = "id postgres && id redis"
@@ -25,16 +28,18 @@ const (
 // new system starts both at boot with empty databases, and gives their accounts other IDs.
 func TestDatabases(t *testing.T) {
 	l := &databaseLab{netbootLab: startNetbootLab(t, *extraImages)}
-	const paths = "/etc/site, /etc/postgresql, /etc/redis, /var/lib/postgresql, /var/lib/redis"
+	const paths = "/etc/site, /etc/postgresql, /etc/redis, /var/lib/postgresql, /var/lib/redis, " + dumps
 	const services = "  services: {postgresql: /var/lib/postgresql, redis-server: /var/lib/redis}\n"
 	undeclared := strings.Replace(readFile(t, "testdata/reinstall-site.yaml"), "/etc/site", paths, 1)
 	l.writeFile(t, "undeclared.yaml", undeclared)
-	l.setUpSite(t, strings.Replace(undeclared, "archive:\n", "archive:\n"+services, 1))
+	declared := strings.Replace(undeclared, "archive:\n", "archive:\n"+services, 1)
+	l.setUpSite(t, declared+readGuideBlock(t, "backups.md", "actions:"))
 	l.fillDatabases(t)
 
 	runOrStop(t, "undeclared", l.refuseUndeclaredDatabases)
 	runOrStop(t, "backup", l.backUpRunningDatabases)
 	runOrStop(t, "rebuild", l.rebuildWhileOrdersArrive)
+	runOrStop(t, "dumps", l.replaceRestoredDump)
 	runOrStop(t, "restart", l.restartRestoredDatabases)
 }
 
@@ -88,6 +93,13 @@ func (l *databaseLab) rebuildWhileOrdersArrive(t *testing.T) {
 	l.runNcnctl(t, "rebuild n1 --dry-run") // the new image's empty databases may be erased without consent
 }
 
+// The restored dump belongs to the old ID of postgres until the guide's action changes its owner.
+func (l *databaseLab) replaceRestoredDump(t *testing.T) {
+	l.runOnce(t, *l.n1, "grep -q 'COPY public.orders' "+dumps+"/all.sql", "")
+
+	l.runOnce(t, *l.n1, dumpAll, "")
+}
+
 // A database that cannot write to its restored files would lose the new order.
 func (l *databaseLab) restartRestoredDatabases(t *testing.T) {
 	boots := l.n1.countBoots(t)
@@ -104,6 +116,7 @@ func (l *databaseLab) fillDatabases(t *testing.T) {
 	l.waitForBootToFinish(t)
 	l.changeWorker(t, psql+"'create table orders as select generate_series(1, 1000) as id'")
 	l.changeWorker(t, "redis-cli -e mset $(seq 1000 | sed 's/.*/& ordered/') && redis-cli -e save")
+	l.changeWorker(t, "install -d -o postgres -g postgres -m 700 "+dumps+" && "+dumpAll)
 	l.orders = 1000
 }
 

@@ -61,8 +61,9 @@ func (p webPool) installBalancer(t *testing.T) {
 	require.NoError(t, os.MkdirAll(p.filePath(balancerRoot+"/run/haproxy"), 0o755))
 	const config = balancerRoot + "/etc/haproxy/haproxy.cfg"
 	p.writeFile(t, config,
-		readFile(t, p.filePath(config))+readFile(t, "testdata/haproxy.cfg")+readGuideBlock(t, "backend web"))
-	script := readGuideBlock(t, "#!/bin/bash")
+		readFile(t, p.filePath(config))+readFile(t, "testdata/haproxy.cfg")+
+			readGuideBlock(t, "standalone.md", "backend web"))
+	script := readGuideBlock(t, "standalone.md", "#!/bin/bash")
 	require.NoError(t, os.WriteFile(p.filePath(balancerRoot+poolScript), []byte(script), 0o755))
 
 	// Actions have a fixed PATH. Only the test's own mount namespace sees this directory.
@@ -71,10 +72,10 @@ func (p webPool) installBalancer(t *testing.T) {
 	require.NoError(t, os.WriteFile(poolScript, []byte(wrapper), 0o755))
 }
 
-// readGuideBlock returns the guide's only code block that starts with the given line.
-func readGuideBlock(t *testing.T, firstLine string) string {
+// readGuideBlock returns a guide's only code block that starts with the given line.
+func readGuideBlock(t *testing.T, guide, firstLine string) string {
 	block := regexp.MustCompile("(?ms)^```\\w+\n(" + regexp.QuoteMeta(firstLine) + "\n.*?)^```$")
-	found := block.FindAllStringSubmatch(readFile(t, "../../../docs/guides/standalone.md"), -1)
+	found := block.FindAllStringSubmatch(readFile(t, "../../../docs/guides/"+guide), -1)
 	require.Len(t, found, 1, "blocks that start with %q", firstLine)
 	return found[0][1]
 }
@@ -83,7 +84,7 @@ func readGuideBlock(t *testing.T, firstLine string) string {
 // given script.
 func (p webPool) writeSite(t *testing.T, script string) {
 	p.writeFile(t, "site.yaml", readFile(t, "testdata/standalone-site.yaml")+
-		"timeouts: {minReady: 2s, services: 4m}\n"+readGuideBlock(t, "checks:")+
+		"timeouts: {minReady: 2s, services: 4m}\n"+readGuideBlock(t, "standalone.md", "checks:")+
 		fmt.Sprintf("  - {name: patch, phase: drained, applies: on-request, run: %q}\n", script))
 }
 

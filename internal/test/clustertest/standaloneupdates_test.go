@@ -118,7 +118,8 @@ func (p webPool) installUpdatesAsInTheGuide(t *testing.T) {
 		rm -f /etc/apt/apt.conf.d/*mmdebstrap
 		echo 'deb [trusted=yes] http://`+mirror+` ./' >/etc/apt/sources.list`)
 	site, _, _ := strings.Cut(readFile(t, p.filePath("site.yaml")), "  - {name: patch")
-	p.writeFile(t, "site.yaml", site+strings.TrimPrefix(readGuideBlock(t, "actions:"), "actions:\n"))
+	recipe := readGuideBlock(t, "standalone.md", "actions:")
+	p.writeFile(t, "site.yaml", site+strings.TrimPrefix(recipe, "actions:\n"))
 
 	out := p.waitForFailure(t, p.startNcnctl(t, "maintain --action download --action patch"+onlyHost1))
 
