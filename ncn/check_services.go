@@ -25,7 +25,7 @@ func (s *Site) servicesCheck() Check {
 	return Check{
 		Name: checkServices, Roles: []lifecycle.Role{lifecycle.Standalone}, Waiver: Waivable,
 		Timeout: s.Timeouts.stepTimeouts().ForServices() + s.minReady(), Run: servicesAreStable,
-		Summary: "the previously running services are up and stable",
+		Summary: "the services and mounts that worked before are up",
 		Help:    "Repair and start the unit, then continue the job. If it is no longer needed, waive this check.",
 	}
 }

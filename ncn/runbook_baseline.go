@@ -24,7 +24,7 @@ func (p *procedure) recordServicesSteps() []lifecycle.Step {
 
 	return []lifecycle.Step{{
 		ID: stepid.RecordServices, Effect: lifecycle.Read,
-		Summary: "record which services are running on " + f.Node.Name,
+		Summary: "record the services and mounts of " + f.Node.Name,
 		Help:    "Check systemctl on the node. If it does not use systemd, waive the check " + checkServices + ".",
 		Do: func(ctx context.Context) error {
 			sample, err := hostservice.ReadSample(ctx, f.newMachine(p.site), hostservice.Baseline{})

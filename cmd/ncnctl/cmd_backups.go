@@ -26,7 +26,7 @@ func (*backupsCmd) Help() string {
 	return "A restore uses the backup marked as the default. A partial backup is missing some of the node's files. " +
 		"An empty backup has no files, only metadata such as the node's labels and image. " +
 		"Neither counts toward the number of backups to keep.\n\n" +
-		"The directories under IN USE were copied while a service or a pod was using them, and may be inconsistent. " +
+		"The directories under IN USE were in use or changing while they were copied, and may be inconsistent. " +
 		"-o wide shows the full backup names to use with --from.\n\n" +
 		formatExamples("backups ncn-w001 --verify", "backups ncn-w001 --unpack /tmp/files", "step backup ncn-w001")
 }

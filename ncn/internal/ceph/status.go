@@ -38,10 +38,12 @@ const HealthWaiver = "ceph-health"
 
 // DescribeUnhealthy returns the message for an unhealthy cluster.
 func (s HostStatus) DescribeUnhealthy() string {
-	text := "Ceph is not healthy (" + s.Summary + "); see ceph health detail"
+	nextStep := "see ceph health detail"
 	if s.Crashed {
-		text += ", read the reports in ceph crash ls-new, and clear each with ceph crash archive ID"
+		nextStep = "read the reports in ceph crash ls-new, and clear each with ceph crash archive ID"
 	}
+
+	text := "Ceph is not healthy (" + s.Summary + "); " + nextStep
 	if s.OnlyWarns {
 		text += " (" + HealthWaiver + " can be waived)"
 	}

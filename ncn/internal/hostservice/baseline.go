@@ -73,6 +73,12 @@ func (p properties) hasFailed() bool { return p["SubState"] == "failed" || p.awa
 // themselves, and stay failed after one slow boot.
 var waitingUnit = regexp.MustCompile(`-wait[-@.]`)
 
+// How recent the last of many restarts must be for later restarts to be expected.
+const (
+	restartLoopPeriod    = 5 * time.Minute // by the check, as for a getty on a missing port
+	regularRestartPeriod = time.Hour       // only by a soak, which is long enough to see them
+)
+
 // NewBaseline returns the baseline for later samples.
 func (s Sample) NewBaseline() (baseline Baseline) {
 	for _, name := range s.boot {
@@ -82,11 +88,11 @@ func (s Sample) NewBaseline() (baseline Baseline) {
 		case unit.isRemoved(): // It counts as new if an update installs it.
 		case !unit.isActive() || onlyWaits:
 			baseline.Others = append(baseline.Others, name)
-		case !unit.isRunning() || unit.keepsRestarting(5*time.Minute): // like a getty on a missing port
+		case !unit.isRunning() || unit.keepsRestarting(restartLoopPeriod):
 			baseline.Active = append(baseline.Active, name)
 		default:
 			baseline.Running = append(baseline.Running, name)
-			if unit.keepsRestarting(time.Hour) {
+			if unit.keepsRestarting(regularRestartPeriod) {
 				baseline.Cycling = append(baseline.Cycling, name)
 			}
 		}

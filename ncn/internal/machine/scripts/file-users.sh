@@ -41,7 +41,8 @@ list_links() {
 }
 
 # A file can have a different path in each mount namespace, so compare locations: a device followed by the path within
-# its file system. proc(5) describes mountinfo.
+# its file system. For example, if the host mounts device 8:17 at /srv, and a container mounts /srv/db at /data, then
+# both /srv/db/wal on the host and /data/wal in the container are at "8:17/db/wal". proc(5) describes mountinfo.
 uses=$(list_links $containers $services 2>/dev/null | PATHS=$paths CONTAINERS="$containers " awk '
   function is_container(pid) { return index(ENVIRON["CONTAINERS"], " " pid " ") }
   function is_under(path, dir) { return index(path "/", dir "/") == 1 }
@@ -103,13 +104,15 @@ uses=$(list_links $containers $services 2>/dev/null | PATHS=$paths CONTAINERS="$
       if (is_alive[pid] && !seen[found]++) print pid, found # An exited process would seem to have no unit.
     }
   }
+  # Reports a location under each path that it has on the host.
   function report_location(pid, location,  point, used) {
     for (point in relevant) {
       used = point substr(location, length(host[point]) + 1)
       if (is_under(location, host[point]) && mount_of(used, host) == point) report(pid, used)
     }
   }
-  # Skips the mounts that merely came with their parent, as in a monitoring container that mounts /.
+  # Reports the writable mounts of a container, except those that merely came with their parent, as in a monitoring
+  # container that mounts /.
   function report_volumes(pid,  point) {
     if (unit_of(pid) ~ /^snap\./) return # Every snap mounts /etc and /home.
     for (point in own) {
