@@ -136,3 +136,30 @@ func TestFixOwnersLeavesWhatAnActionGaveToTheNewAccount(t *testing.T) {
 
 	require.Equal(t, "102 102", s.shell("stat -c %u lib/data lib/data/keys"))
 }
+
+// Changing the owner makes a file newer than the mark that every restore leaves.
+func TestFixOwnersKeepsGroupsApartAfterARestore(t *testing.T) {
+	s := installSystem(t, 102)
+	s.shell("put 102 lib/data")
+	s.stop()
+	s.shell("put 101 lib/data lib/data/table; put 102 lib/data/other; echo returning backup image >mark")
+	s.shell(`until touch now && [ -n "$(find now -newer mark)" ]; do :; done`) // File times are coarse.
+
+	require.NoError(t, s.fixOwners())
+
+	require.Equal(t, "102:102 101:101", s.shell("stat -c %u:%g lib/data/table lib/data/other"))
+}
+
+// A reboot empties /run, so the node no longer knows who owned the image's directory.
+func TestFixOwnersAfterARebootThatFollowsTheRestore(t *testing.T) {
+	s := installSystem(t, 102)
+	s.shell("put 102 lib/data")
+	s.stop()
+	s.shell("put 101 lib/data lib/data/table; echo returning backup image >mark")
+	s.shell("rm -r run")
+	s.stop()
+
+	require.NoError(t, s.fixOwners())
+
+	require.Equal(t, "102 102", s.shell("stat -c %u lib/data lib/data/table"))
+}

@@ -161,7 +161,9 @@ print_killed() {
 stop_unit() {
   mkdir -p "$stopped" "$owners"
   # Only the first stop before a "chown" sees the image's directory. The later ones may see the restored one.
-  if [ ! -s "$owners/$unit" ] || [ -e "$owners/$unit,done" ]; then
+  if [ ! -s "$owners/$unit" ] && grep -sqE '^(restoring|returning) ' "$restore_mark"; then
+    echo 0 0 >"$owners/$unit" # The node has rebooted since the restore, so only the names are left.
+  elif [ ! -s "$owners/$unit" ] || [ -e "$owners/$unit,done" ]; then
     { stat -L -c '%u %g' "$dir" 2>/dev/null || echo 0 0; } >"$owners/$unit"
     rm -f "$owners/$unit,done"
   fi
@@ -195,8 +197,11 @@ change_owner() {
   [ ! -s "$owners/$unit" ] || read -r uid gid <"$owners/$unit"
   [ "$uid" != 0 ] || uid=$(id -u -- "${user:-$account}" 2>/dev/null) || uid=0 # a dead node has reported no names
   [ "$gid" != 0 ] || gid=$(getent group -- "$group" 2>/dev/null | cut -d: -f3)
-  renumber chown -user "$(stat -L -c %u "$dir")" "$uid" "$@"
-  renumber chgrp -group "$(stat -L -c %g "$dir")" "${gid:-0}" "$@"
+  old_uid=$(stat -L -c %u "$dir") old_gid=$(stat -L -c %g "$dir")
+  list_others chown -user "$old_uid" "$uid"
+  list_others chgrp -group "$old_gid" "${gid:-0}" # before chown makes the files newer than the mark
+  renumber chown -user "$old_uid" "$uid" "$@"
+  renumber chgrp -group "$old_gid" "${gid:-0}" "$@"
   : >"$owners/$unit,done"
 }
 
@@ -207,18 +212,26 @@ has_foreign_ids() {
   case " $unit $program" in *' docker'* | *' podman'* | *' nfs'*) ;; *) return 1 ;; esac
 }
 
-# renumber COMMAND TEST OLD NEW PATH... Restored files in the directory that already have the new ID belong to someone
-# else, so they get the old one. They are listed once and the directory changes last, so that a repetition is safe.
+needs_renumbering() { [ "$1" != "$2" ] && [ "$1" != 0 ] && [ "$2" != 0 ]; }
+
+# list_others COMMAND TEST OLD NEW. Restored files in the directory that already have the new ID belong to someone else.
+# They are listed only once, so that a repetition is safe.
+list_others() {
+  others=$owners/$unit,$1
+  if [ -e "$others" ] || ! needs_renumbering "$3" "$4"; then return; fi
+
+  is_restored= # as opposed to written by an action since
+  [ ! -e "$restore_mark" ] || is_restored="! -cnewer $restore_mark"
+  find "$dir/" "$2" "$4" $is_restored -print0 >"$others.new"
+  mv "$others.new" "$others"
+}
+
+# renumber COMMAND TEST OLD NEW PATH... The files from list_others get the old ID. The directory changes last, so that
+# an interrupted change is repeated.
 renumber() {
   change=$1 test=$2 old=$3 new=$4 others=$owners/$unit,$1
   shift 4
-  if [ "$old" != "$new" ] && [ "$old" != 0 ] && [ "$new" != 0 ]; then
-    if [ ! -e "$others" ]; then
-      is_restored= # as opposed to written by an action since
-      [ ! -e "$restore_mark" ] || is_restored="! -cnewer $restore_mark"
-      find "$dir/" "$test" "$new" $is_restored -print0 >"$others.new"
-      mv "$others.new" "$others"
-    fi
+  if needs_renumbering "$old" "$new"; then
     for path in "$@" "$dir/"; do
       [ ! -e "$path" ] || find "$path" -depth "$test" "$old" ! -samefile "$dir/" -exec "$change" -h "$new" {} +
     done
@@ -234,6 +247,9 @@ start_units() {
   batch=
   for name in $(ls "$stopped") $units; do
     is_missing "$name" || add_to_batch "$name"
+  done
+  for name in $(ls "$stopped"); do # An interrupted stop may still end in a kill.
+    [ "$(show "$name" ActiveState)" != deactivating ] || systemctl stop -- "$name" || true
   done
   print_killed $(ls "$stopped")
   status=0
