@@ -1,6 +1,6 @@
 # Prints Ceph's health and the host's OSDs, followed by whichever of these words apply. Changes nothing.
 #   stoppable   Ceph can tolerate losing the host's monitor and OSDs
-#   blamed      a health check names the host or its OSDs
+#   blamed      a health check names the host or its OSDs, other than in a crash report
 #   crashed     crash reports are causing a warning
 #   noout       the host has the noout flag
 #   up          the host's monitor and OSDs are all running
@@ -18,8 +18,9 @@ if ceph mon ok-to-stop "$host" >/dev/null 2>&1; then
     printf 'stoppable\n'
   fi
 fi
+faults=$(printf '%s\n' "$health" | sed '/ crashed .*on host /d')
 for name in "$host" $osds; do
-  case "$health " in
+  case "$faults " in
   *"$host"[!0-9a-z-]* | *"osd.$name"[!0-9]*)
     printf 'blamed\n'
     break
@@ -27,7 +28,7 @@ for name in "$host" $osds; do
   esac
 done
 case $health in
-*"] RECENT_CRASH: "*) printf 'crashed\n' ;;
+*"] RECENT_CRASH: "* | *"] RECENT_MGR_MODULE_CRASH: "*) printf 'crashed\n' ;;
 esac
 case $health in
 *"host $host has flags"*noout*) printf 'noout\n' ;;
