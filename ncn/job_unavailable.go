@@ -2,7 +2,6 @@ package ncn
 
 import (
 	"context"
-	"maps"
 	"slices"
 
 	"github.com/ncnkit/lifecycle"
@@ -17,15 +16,17 @@ import (
 // unavailable for other reasons, plus the job's own nodes whose locks have no owner, so that those
 // go first. The other locks are counted when a node is reserved.
 func (ts *turns) listUnavailable(ctx context.Context) ([]lifecycle.Disruption, error) {
-	wasReachable := maps.Clone(ts.pool.isReachable)
 	out, err := ts.sampleUnavailable(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	hasJustDied := func(d lifecycle.Disruption) bool { return wasReachable[d.Host] && !ts.pool.isReachable[d.Host] }
+	hasJustDied := func(d lifecycle.Disruption) bool {
+		mayBeRebooting := ts.requesterOf(d.Host) != nil
+		return ts.pool.hasBecomeUnreachable(d.Host) && !mayBeRebooting
+	}
 	if slices.ContainsFunc(out, hasJustDied) { // Hosts often fail together, so probe all of them.
-		clear(ts.pool.isReachable)
+		ts.pool.forgetResults()
 		return ts.sampleUnavailable(ctx)
 	}
 	return out, nil

@@ -3,6 +3,7 @@ package ncn
 import (
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"time"
 
@@ -15,10 +16,11 @@ type poolProber struct {
 	site  *Site
 	hosts []string
 
-	isReachable map[string]bool // the result of each host's last probe
-	rounds      int
-	roundBegan  time.Time
-	unprobed    []string // the rest of a round that ran out of time
+	isReachable  map[string]bool // the result of each host's last probe
+	wasReachable map[string]bool // isReachable when the round began
+	rounds       int
+	roundBegan   time.Time
+	unprobed     []string // the rest of a round that ran out of time
 }
 
 func (b batch) newPoolProber() *poolProber {
@@ -35,8 +37,7 @@ func (b batch) newPoolProber() *poolProber {
 // call continues that round.
 func (p *poolProber) listUnreachable(ctx context.Context) ([]lifecycle.Disruption, error) {
 	if time.Since(p.roundBegan) > time.Hour { // the job has waited, for example for its next window
-		clear(p.isReachable)
-		p.unprobed = nil
+		p.forgetResults()
 	}
 	if len(p.unprobed) == 0 {
 		p.beginRound()
@@ -53,6 +54,17 @@ func (p *poolProber) listUnreachableAmong(ctx context.Context, hosts []string) (
 	return p.report(hosts, unprobed)
 }
 
+// hasBecomeUnreachable reports whether the latest round has found a reachable host to be down.
+func (p *poolProber) hasBecomeUnreachable(host string) bool {
+	return p.wasReachable[host] && !p.isReachable[host]
+}
+
+// forgetResults starts over, so that the next round probes every host.
+func (p *poolProber) forgetResults() {
+	clear(p.isReachable)
+	p.unprobed = nil
+}
+
 // beginRound chooses the hosts to probe. The reachable hosts of a large pool take turns, so that
 // the cost per host is constant. The first hosts are always probed, because an update that kills
 // its hosts after a delay kills them first.
@@ -62,6 +74,7 @@ func (p *poolProber) beginRound() {
 
 	p.rounds++
 	p.roundBegan = time.Now()
+	p.wasReachable = maps.Clone(p.isReachable)
 	for i, host := range p.hosts {
 		hasTurn := (p.rounds+i)%stride == 0
 		if hasTurn || i < firstHosts || !p.isReachable[host] {

@@ -45,16 +45,21 @@ func (n slowNetwork) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle
 	}
 }
 
+func countCommands(f *rig.Fixture) *atomic.Int64 {
+	var commands atomic.Int64
+	f.OnCall(func(call fakes.Call) error {
+		if call.Op == fakes.Exec {
+			commands.Add(1)
+		}
+		return nil
+	}, nil)
+	return &commands
+}
+
 func TestCommandsPerHostDoNotGrowWithThePool(t *testing.T) {
 	for _, size := range []int{20, 60, 200, 1000}[:level.Size(2, 3, 4)] {
 		rig.Subtest(t, fmt.Sprint(size, " hosts"), sshOnly(size), func(t *testing.T, f *rig.Fixture) {
-			var commands atomic.Int64
-			f.OnCall(func(call fakes.Call) error {
-				if call.Op == fakes.Exec {
-					commands.Add(1)
-				}
-				return nil
-			}, nil)
+			commands := countCommands(f)
 
 			require.NoError(t, runRollout(t.Context(), f.Site, listHosts(size)...))
 
@@ -63,6 +68,29 @@ func TestCommandsPerHostDoNotGrowWithThePool(t *testing.T) {
 			require.Less(t, perHost, 100)
 		})
 	}
+}
+
+// A host that the job is rebooting is unreachable too, but that is no reason to probe the pool.
+func TestCommandsPerHostDoNotGrowWithParallelReboots(t *testing.T) {
+	level.SkipUnlessFull(t, "reboots 200 hosts")
+
+	const size = 200
+	rig.Run(t, sshOnly(size), func(t *testing.T, f *rig.Fixture) {
+		hosts := listHosts(size)
+		patch := ncn.Func(func(_ context.Context, task ncn.Task) error { // so that the reboots are staggered
+			time.Sleep(time.Duration(slices.Index(hosts, task.Node.Name)*37%120) * time.Second)
+			return nil
+		})
+		f.Site.Actions = []ncn.Action{rig.AlwaysAction("patch", ncn.Drained, patch)}
+		f.Site.Limits.MaxUnavailable = size / 10
+		commands := countCommands(f)
+
+		require.NoError(t, f.RebootWith(rollout.Policy{MaxConcurrent: size / 10}, hosts...))
+
+		perHost := int(commands.Load()) / size
+		t.Log(perHost, "commands per host")
+		require.Less(t, perHost, 100)
+	})
 }
 
 // A login through a jump host, followed by sudo with a directory lookup, can take two seconds.
@@ -133,18 +161,24 @@ func TestLargePoolNoticesAHostThatDiesDuringTheJob(t *testing.T) {
 
 // One round of probes sees only a third of the dead hosts, which is less than the limit.
 func TestLargePoolCountsEveryHostOfAFailedRack(t *testing.T) {
-	rig.Run(t, sshOnly(60), func(t *testing.T, f *rig.Fixture) {
-		f.Site.Limits.DisruptionDeadline = 10 * time.Minute
-		f.Site.Limits.MaxUnavailable = 10
-		hosts := listHosts(60)
-		f.After("reboot", func() {
-			for _, host := range hosts[48:] {
-				f.Machine(host).Crash()
-			}
+	latencies := map[string]time.Duration{"fast logins": 0, "a round takes several calls": 24 * time.Second}
+
+	for name, latency := range latencies {
+		rig.Subtest(t, name, sshOnly(60), func(t *testing.T, f *rig.Fixture) {
+			f.PollLessOften()
+			f.Site.Exec = slowNetwork{Runner: f.Site.Exec, latency: latency}
+			f.Site.Limits.DisruptionDeadline = 20 * time.Minute
+			f.Site.Limits.MaxUnavailable = 10
+			hosts := listHosts(60)
+			f.After("reboot", func() {
+				for _, host := range hosts[20:32] {
+					f.Machine(host).Crash()
+				}
+			})
+
+			require.Error(t, f.RebootWith(rollout.Policy{Canary: 1, MaxConcurrent: 10}, hosts...))
+
+			require.Equal(t, []string{"host1"}, listRebooted(f))
 		})
-
-		require.Error(t, f.RebootWith(rollout.Policy{Canary: 1, MaxConcurrent: 10}, hosts...))
-
-		require.Equal(t, []string{"host1"}, listRebooted(f))
-	})
+	}
 }
