@@ -17,7 +17,7 @@ import (
 // This file keeps a rebuild from saving or restoring a directory that a host database is using.
 // Comparing files is not enough, because a database may write its data only when it shuts down.
 
-// ServiceWaiver, followed by a unit's name, waives that unit's open files and its unclean stop.
+// ServiceWaiver is the prefix of the waiver for a unit's open files and its unclean stop.
 const ServiceWaiver = "service:"
 
 // unknownUnit stands for the processes outside any service in the name of a waiver.
