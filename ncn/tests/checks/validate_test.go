@@ -391,7 +391,8 @@ func TestValidateErrors(t *testing.T) {
 
 	rig.Subtest(t, "the caller's deadline", fakes.Layout{Workers: 1}, func(t *testing.T, f *rig.Fixture) {
 		f.FailGossTest(node, "spire-healthcheck")
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		const betweenPolls = time.Minute + time.Millisecond // A poll at the same instant would race with it.
+		ctx, cancel := context.WithTimeout(t.Context(), betweenPolls)
 		defer cancel()
 
 		report, err := validateWithReport(ctx, f.Site.Host(node))
