@@ -18,7 +18,7 @@ if ceph mon ok-to-stop "$host" >/dev/null 2>&1; then
     printf 'stoppable\n'
   fi
 fi
-faults=$(printf '%s\n' "$health" | sed '/ crashed .*on host /d')
+faults=$(printf '%s\n' "$health" | grep -v ' crashed .*on host ')
 for name in "$host" $osds; do
   case "$faults " in
   *"$host"[!0-9a-z-]* | *"osd.$name"[!0-9]*)
