@@ -5,9 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"net"
 	"os"
-	"os/user"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -37,32 +38,29 @@ func (id *identity) closeAgentConn() {
 // Config.Credentials. The error is [lifecycle.Invalid] if the node's address, or its settings in
 // Config.ConfigFile, are unusable.
 func (r *Runner) LoginUser(node lifecycle.Node) (string, error) {
-	p, err := r.peerFromNode(node)
+	p, err := r.peerFromNode(r.base, node)
 	if err != nil {
 		return "", err
 	}
-	return cmp.Or(r.cfg.User, p.settings.user, r.defaultUser()), nil
-}
-
-// defaultUser follows OpenSSH if there is a config file, whose author relies on that default.
-func (r *Runner) defaultUser() string {
-	if r.cfg.ConfigFile == "" {
-		return "root"
-	}
-	local, err := user.Current()
-	if err != nil {
-		return "root"
-	}
-	return local.Username
+	return cmp.Or(r.cfg.User, p.settings.get("user"), "root"), nil
 }
 
 // loadIdentity fills in id. It re-reads the keys for each connection, because keys are rotated. The
 // caller must call id.closeAgentConn, even after an error.
 func (r *Runner) loadIdentity(ctx context.Context, p peer, id *identity) error {
-	userName := cmp.Or(r.cfg.User, p.settings.user, r.jumpUser)
-	id.user = cmp.Or(userName, r.defaultUser())
+	userName := cmp.Or(r.cfg.User, r.jumpUser)
+	fromFile := p.settings.get("user")
+	if fromFile != "" && fromFile != localAccount().Username { // which ssh prints if the file sets no user
+		userName = fromFile
+	}
+	id.user = cmp.Or(userName, fromFile, "root")
 	id.signers = slices.Clone(r.cfg.Signers)
-	agentKeys, keyErrs := id.listAgentKeys(ctx, r.cfg.AgentSocket) // reported only if a key is missing
+
+	socket := r.cfg.AgentSocket
+	if setting := p.settings.get("identityagent"); setting != "" && setting != "SSH_AUTH_SOCK" {
+		socket = cmp.Or(p.settings.paths("identityagent")...)
+	}
+	agentKeys, keyErrs := id.listAgentKeys(ctx, socket) // reported only if a key is missing
 
 	if r.cfg.KeyFile != "" {
 		signer, err := r.signerFromKeyFile(r.cfg.KeyFile, agentKeys)
@@ -80,49 +78,55 @@ func (r *Runner) loadIdentity(ctx context.Context, p peer, id *identity) error {
 		if err != nil {
 			return p.errorf(lifecycle.Invalid, "credential %q: %w", r.cfg.Credential, err)
 		}
-		id.user = cmp.Or(userName, cred.Username, r.defaultUser())
+		id.user = cmp.Or(userName, cred.Username, id.user)
 		id.signers = append(id.signers, signer)
 	}
 
-	// Like OpenSSH, skip an IdentityFile that is unusable.
-	for _, name := range p.settings.identityFiles {
-		signer, err := r.signerFromKeyFile(name, agentKeys)
-		if err != nil {
-			keyErrs = errors.Join(keyErrs, fmt.Errorf("IdentityFile %s: %w", name, err))
-		} else if findSigner(id.signers, signer.PublicKey()) == nil {
-			id.signers = append(id.signers, signer)
-			_ = id.prependCertificateSigner(strings.TrimSuffix(name, ".pub") + "-cert.pub")
-		}
-	}
-
-	if p.settings.identitiesOnly && len(p.settings.identityFiles) > 0 {
-		agentKeys = nil
-	}
-	// Offer the agent's keys last, because sshd disconnects after six rejected keys (MaxAuthTries).
-	for _, signer := range agentKeys {
-		if findSigner(id.signers, signer.PublicKey()) == nil {
-			id.signers = append(id.signers, signer)
-		}
-	}
+	keyErrs = errors.Join(keyErrs, r.addOpenSSHKeys(p, id, agentKeys))
 	if len(id.signers) == 0 {
 		return p.errorf(lifecycle.Invalid, "no key to log in with: %w",
 			cmp.Or(keyErrs, errors.New("configure a key file, or an SSH agent (SSH_AUTH_SOCK)")))
 	}
-	return r.addCertificate(p, id)
-}
 
-// addCertificate offers the user certificate first. Like OpenSSH, it ignores an unusable
-// certificate unless that was configured explicitly.
-func (r *Runner) addCertificate(p peer, id *identity) error {
-	switch {
-	case r.cfg.CertificateFile != "":
-		if err := id.prependCertificateSigner(r.cfg.CertificateFile); err != nil {
-			return p.errorf(lifecycle.Invalid, "certificate %s: %w", r.cfg.CertificateFile, err)
-		}
-	case r.cfg.KeyFile != "":
-		_ = id.prependCertificateSigner(strings.TrimSuffix(r.cfg.KeyFile, ".pub") + "-cert.pub")
+	// Like OpenSSH, ignore an unusable certificate unless it was configured explicitly.
+	certificate := r.cfg.certificateFile()
+	if err := id.prependCertificateSigner(certificate); err != nil && r.cfg.CertificateFile != "" {
+		return p.errorf(lifecycle.Invalid, "certificate %s: %w", certificate, err)
 	}
 	return nil
+}
+
+// addOpenSSHKeys adds the IdentityFiles and the agent's keys. The order is that of OpenSSH, because
+// sshd disconnects after six rejected keys (MaxAuthTries). The error names files that were skipped.
+func (r *Runner) addOpenSSHKeys(p peer, id *identity, agentKeys []ssh.Signer) (skipped error) {
+	var inBoth, onlyInFile []ssh.Signer
+	certificates := p.settings.paths("certificatefile")
+	for _, name := range p.settings.paths("identityfile") {
+		signer, err := r.signerFromKeyFile(name, agentKeys)
+		switch {
+		case errors.Is(err, fs.ErrNotExist) && strings.HasPrefix(filepath.Base(name), "id_"): // ssh's defaults
+		case err != nil:
+			skipped = errors.Join(skipped, fmt.Errorf("IdentityFile %s: %w", name, err))
+		case findSigner(agentKeys, signer.PublicKey()) != nil:
+			inBoth = append(inBoth, signer)
+		default:
+			onlyInFile = append(onlyInFile, signer)
+		}
+		certificates = append(certificates, strings.TrimSuffix(name, ".pub")+"-cert.pub")
+	}
+
+	if p.settings.get("identitiesonly") == "yes" {
+		agentKeys = nil
+	}
+	for _, signer := range slices.Concat(inBoth, agentKeys, onlyInFile) {
+		if findSigner(id.signers, signer.PublicKey()) == nil {
+			id.signers = append(id.signers, signer)
+		}
+	}
+	for _, name := range slices.Backward(certificates) {
+		_ = id.prependCertificateSigner(name)
+	}
+	return skipped
 }
 
 // listAgentKeys connects to the agent, if there is a socket, and returns its keys and certificates.
@@ -155,16 +159,14 @@ func (r *Runner) signerFromKeyFile(name string, agentKeys []ssh.Signer) (ssh.Sig
 	}
 	signer, err := r.parsePrivateKey(pem)
 	if err == nil {
+		// Unlike OpenSSH, let a group read the key, as in a pod with fsGroup.
+		if info, err := os.Stat(name); err == nil && info.Mode().Perm()&0o004 != 0 {
+			return nil, fmt.Errorf("every user can read it: run `chmod 600 %s`", quoteIfNeeded(name))
+		}
 		return signer, nil
 	}
 
-	public, _ := readPublicKey(strings.TrimSuffix(name, ".pub") + ".pub")
-	if public == nil {
-		_, parseErr := ssh.ParsePrivateKey(pem)
-		if encrypted, ok := errors.AsType[*ssh.PassphraseMissingError](parseErr); ok {
-			public = encrypted.PublicKey
-		}
-	}
+	public, _ := readPublicPart(name)
 	if signer := findSigner(agentKeys, public); signer != nil {
 		return signer, nil
 	}

@@ -1,7 +1,6 @@
 package sshrun
 
 import (
-	"cmp"
 	"errors"
 	"os"
 	"slices"
@@ -19,12 +18,13 @@ import (
 // The error is [lifecycle.Invalid] if the key cannot be read, if listed would lock the key out, or
 // if the key has a certificate and listed is empty.
 func (c Config) KeysToAuthorize(listed []string) ([]string, error) {
-	key, err := c.readPublicPart()
+	key, err := readPublicPart(c.KeyFile)
 	if err != nil {
 		return nil, lifecycle.Invalid.Errorf("cannot read the key to authorize on a new system: %w", err)
 	}
 	line := strings.TrimSpace(string(ssh.MarshalAuthorizedKey(key)))
-	certificate, hasCertificate := c.readCertificate()
+	certified, _ := readPublicKey(c.certificateFile())
+	certificate, hasCertificate := certified.(*ssh.Certificate)
 
 	const asKey, asAuthority = false, true
 	switch {
@@ -48,10 +48,10 @@ func listsKey(lines []string, key ssh.PublicKey, asAuthority bool) bool {
 	})
 }
 
-// readPublicPart returns the public part of KeyFile, even if the key is encrypted or only in the
-// agent.
-func (c Config) readPublicPart() (ssh.PublicKey, error) {
-	text, err := os.ReadFile(c.KeyFile)
+// readPublicPart returns the public part of a key file, even if the key is encrypted or only in
+// the agent.
+func readPublicPart(name string) (ssh.PublicKey, error) {
+	text, err := os.ReadFile(name)
 	if err != nil {
 		return nil, err
 	}
@@ -62,11 +62,13 @@ func (c Config) readPublicPart() (ssh.PublicKey, error) {
 	if encrypted, ok := errors.AsType[*ssh.PassphraseMissingError](err); ok && encrypted.PublicKey != nil {
 		return encrypted.PublicKey, nil
 	}
-	return readPublicKey(strings.TrimSuffix(c.KeyFile, ".pub") + ".pub")
+	return readPublicKey(strings.TrimSuffix(name, ".pub") + ".pub")
 }
 
-func (c Config) readCertificate() (*ssh.Certificate, bool) {
-	key, _ := readPublicKey(cmp.Or(c.CertificateFile, strings.TrimSuffix(c.KeyFile, ".pub")+"-cert.pub"))
-	certificate, ok := key.(*ssh.Certificate)
-	return certificate, ok
+// certificateFile returns the path of the user certificate, which need not exist, or "".
+func (c Config) certificateFile() string {
+	if c.CertificateFile != "" || c.KeyFile == "" {
+		return c.CertificateFile
+	}
+	return strings.TrimSuffix(c.KeyFile, ".pub") + "-cert.pub"
 }

@@ -2,240 +2,189 @@ package sshrun
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
-	"net"
+	"maps"
 	"os"
+	"os/exec"
+	"os/user"
 	"path/filepath"
-	"reflect"
-	"regexp"
 	"slices"
+	"strconv"
 	"strings"
-	"sync"
 
-	sshconfig "github.com/kevinburke/ssh_config"
+	"github.com/ncnkit/lifecycle/internal/process"
 )
 
-// hostSettings are the Config.ConfigFile settings for one host. Empty means unset.
-type hostSettings struct {
-	hostName, port, user, proxyJump string
-	identityFiles                   []string
-	identitiesOnly                  bool
-	unsupported                     string // a setting that can be neither applied nor ignored
-}
+// hostSettings are the values that `ssh -G` prints for one host, by lower-case keyword. They are
+// nil without a Config.ConfigFile.
+type hostSettings map[string][]string
 
-// configFile returns the parsed Config.ConfigFile, or nil if none is configured.
-type configFile func() (*sshconfig.Config, error)
+// unknownHost gets only the settings that apply to every host.
+const unknownHost = "unknown.invalid"
 
-func newConfigFile(path string) configFile {
-	return sync.OnceValues(func() (*sshconfig.Config, error) {
-		if path == "" {
-			return nil, nil
-		}
-		var flat flatConfig
-		if err := flat.addFile(path, configBlock{hosts: "*"}, 0); err != nil {
-			return nil, err
-		}
-		return sshconfig.DecodeBytes(flat.text)
-	})
-}
-
-const maxIncludeDepth = 16 // as in OpenSSH
-
-var (
-	configLinePattern = regexp.MustCompile(`(?m)^[ \t]*(\w+)[ \t=]+(.*?)(?:[ \t]#.*)?\r?$`)
-	argumentPattern   = regexp.MustCompile(`(?:"[^"]*"|[^\s"])+`)
-)
-
-// flatConfig rewrites the settings that we read as plain Host blocks, because package ssh_config
-// silently misreads many Host, Match and Include lines.
-type flatConfig struct {
-	text        []byte
-	hasHostName bool
-}
-
-// configBlock is a Host or Match line. If it is unsupported, hosts covers all that it might match.
-type configBlock struct{ hosts, unsupported string }
-
-func (c *flatConfig) addFile(path string, outer configBlock, depth int) error {
-	if depth > maxIncludeDepth {
-		return fmt.Errorf("the Include lines form a loop at %s", path)
+// applyConfigFile applies the Config.ConfigFile settings to p, whose names must have been
+// validated, because ssh passes them to the shell of a `Match exec` unquoted (CVE-2023-51385).
+func (r *Runner) applyConfigFile(ctx context.Context, p *peer, addressHasPort bool) error {
+	if strings.HasPrefix(r.cfg.User, "-") || strings.ContainsAny(r.cfg.User, "'\"`$;&<>|(){}[]*?!#~ \t\r\n") {
+		return fmt.Errorf("the user name %q is not safe to pass to ssh", r.cfg.User)
 	}
-	text, err := os.ReadFile(path)
-	if err != nil {
-		return err
-	}
-
-	block := outer
-	for _, line := range configLinePattern.FindAllStringSubmatch(string(text), -1) {
-		keyword := strings.ToLower(line[1])
-		args := argumentPattern.FindAllString(line[2], -1)
-		for i := range args {
-			args[i] = strings.ReplaceAll(args[i], `"`, "")
-		}
-		switch keyword {
-		case "host", "match":
-			block = c.parseBlock(keyword, args, outer)
-		case "include":
-			if err := c.include(args, block, depth+1); err != nil {
-				return err
-			}
-		case "hostname", "port", "user", "proxyjump", "identityfile", "identitiesonly", "proxycommand", "hostkeyalias":
-			c.hasHostName = c.hasHostName || keyword == "hostname"
-			c.text = fmt.Appendf(c.text, "Host %s\n%s %s\n", block.hosts, keyword, line[2])
-			if block.unsupported != "" {
-				c.text = fmt.Appendf(c.text, "Unsupported %s under %s\n", line[1], block.unsupported)
-			}
-		}
-	}
-	return nil
-}
-
-func (c *flatConfig) parseBlock(keyword string, args []string, outer configBlock) configBlock {
-	value := strings.Join(args, " ")
+	s, err := r.lookUpPeer(ctx, *p)
 	switch {
-	case value == "*", keyword == "match" && strings.EqualFold(value, "all"):
-		return outer
-	case outer != configBlock{hosts: "*"}:
-		return configBlock{outer.hosts, "a Host or Match line in a conditional Include"}
-	case keyword == "host":
-		return configBlock{hosts: value}
-	case len(args) != 2 || !strings.EqualFold(args[0], "host"):
-		return configBlock{"*", "`Match " + value + "`"}
-	case c.hasHostName: // OpenSSH would match against the HostName instead of the alias
-		return configBlock{"*", "a Match host after a HostName"}
-	}
-	return configBlock{hosts: strings.ToLower(strings.ReplaceAll(args[1], ",", " "))}
-}
-
-func (c *flatConfig) include(patterns []string, block configBlock, depth int) error {
-	for _, pattern := range patterns {
-		if !filepath.IsAbs(pattern) && !strings.HasPrefix(pattern, "~/") {
-			pattern = "~/.ssh/" + pattern
-		}
-		pattern, err := expandPath(pattern)
-		if err != nil {
-			return err
-		}
-		paths, _ := filepath.Glob(pattern) // a malformed pattern matches nothing
-		for _, path := range paths {
-			if err := c.addFile(path, block, depth); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
-}
-
-// lookUp returns the settings for the first alias whose settings differ from those of an unknown
-// host. It falls back to the last alias.
-func (f configFile) lookUp(aliases ...string) (hostSettings, error) {
-	file, err := f()
-	if err != nil {
-		return hostSettings{}, err
-	}
-	if file == nil {
-		return hostSettings{}, nil
-	}
-
-	common := readHostSettings(file, "unknown.invalid")
-	alias := aliases[len(aliases)-1]
-	isSpecial := func(alias string) bool { return !reflect.DeepEqual(readHostSettings(file, alias), common) }
-	if i := slices.IndexFunc(aliases, isSpecial); i >= 0 {
-		alias = aliases[i]
-	}
-
-	s := readHostSettings(file, alias)
-	if s.unsupported == "ProxyCommand" {
-		return s, fmt.Errorf("ProxyCommand is not supported; replace it with ProxyJump for %s", alias)
-	}
-	if s.unsupported != "" {
-		return s, fmt.Errorf("%s is not supported; remove it for %s, or use a file without it", s.unsupported, alias)
-	}
-
-	s.hostName = strings.ReplaceAll(s.hostName, "%h", alias)
-	for i, name := range s.identityFiles {
-		if s.identityFiles[i], err = expandPath(strings.ReplaceAll(name, "%h", cmp.Or(s.hostName, alias))); err != nil {
-			return s, err
-		}
-	}
-	return s, nil
-}
-
-func readHostSettings(file *sshconfig.Config, alias string) hostSettings {
-	get := func(keyword string) string {
-		value, _ := file.Get(alias, keyword) // fails only for a file that was not parsed
-		if strings.EqualFold(value, "none") {
-			return ""
-		}
-		return value
-	}
-	s := hostSettings{
-		hostName: get("HostName"), port: get("Port"), user: get("User"), proxyJump: get("ProxyJump"),
-		identitiesOnly: strings.EqualFold(get("IdentitiesOnly"), "yes"), unsupported: get("Unsupported"),
-	}
-	s.identityFiles, _ = file.GetAll(alias, "IdentityFile")
-	for _, keyword := range []string{"ProxyCommand", "HostKeyAlias"} {
-		if get(keyword) != "" {
-			s.unsupported = keyword
-		}
-	}
-	return s
-}
-
-// expandPath replaces ~ and the token %d (ssh_config(5), TOKENS).
-func expandPath(name string) (string, error) {
-	for _, prefix := range []string{"~/", "%d/"} {
-		if rest, isInHome := strings.CutPrefix(name, prefix); isInHome {
-			home, err := os.UserHomeDir()
-			if err != nil {
-				return "", err
-			}
-			name = filepath.Join(home, rest)
-		}
-	}
-	if strings.Contains(name, "%") || strings.Contains(name, "${") {
-		return "", fmt.Errorf("%s has a token that is not supported; use the full path", name)
-	}
-	return name, nil
-}
-
-// applyConfigFile applies the Config.ConfigFile settings to p. If address includes a port, it takes
-// precedence over HostName and Port.
-func (r *Runner) applyConfigFile(p *peer, address string) error {
-	aliases := []string{p.name, p.host}
-	if r.jumpDepth > 0 { // a jump host has no name
-		aliases = aliases[1:]
-	}
-	s, err := r.file.lookUp(aliases...)
-	if err != nil {
+	case err != nil:
 		return err
+	case s.get("knownhostscommand") != "": // it could revoke a key
+		return errors.New("KnownHostsCommand is not supported; set it to none for the nodes")
+	case s.get("proxycommand") != "" && s.get("proxyusefdpass") == "yes":
+		return errors.New("ProxyUseFdpass is not supported; use a ProxyCommand that relays its input and output")
 	}
-	p.settings = &s
-	if _, _, err := net.SplitHostPort(address); err != nil {
-		p.host = cmp.Or(s.hostName, p.host)
-		p.port = cmp.Or(p.port, s.port, "22")
+
+	if addressHasPort {
+		s["hostname"] = []string{p.host}
 	}
+	p.settings, p.host, p.port = s, s.get("hostname"), s.get("port")
 	return nil
 }
 
-// maxJumpDepth stops jump host loops, such as the one that a ProxyJump under "Host *" creates.
-const maxJumpDepth = 8
-
-// jumpHostFor returns the jump host of a peer, or nil.
-func (r *Runner) jumpHostFor(p peer) (*jumpHost, error) {
-	route := cmp.Or(r.cfg.ProxyJump, p.settings.proxyJump)
-	if route == "" {
-		return nil, nil
+// lookUpPeer returns the settings for the peer's name if they say where the host is. Otherwise it
+// returns those for its address, overridden by any that are specific to the name.
+func (r *Runner) lookUpPeer(ctx context.Context, p peer) (hostSettings, error) {
+	byName, err := r.lookUpHost(ctx, p.name, p.port)
+	if err != nil {
+		return nil, err
 	}
-	if r.jumpDepth >= maxJumpDepth {
-		return nil, errors.New("the jump hosts form a loop; set ProxyJump none for the first one")
+	if p.host == p.name || byName.get("hostname") != p.name {
+		return byName, nil
+	}
+	common, err := r.lookUpHost(ctx, unknownHost, p.port)
+	if err != nil {
+		return nil, err
+	}
+	if byName.get("proxycommand") != common.get("proxycommand") || r.hasHostName(ctx, p.name) {
+		return byName, nil
 	}
 
+	merged, err := r.lookUpHost(ctx, p.host, p.port)
+	if err != nil {
+		return nil, err
+	}
+	for _, keyword := range slices.AppendSeq(slices.Collect(maps.Keys(byName)), maps.Keys(common)) {
+		if keyword != "hostname" && !slices.Equal(byName[keyword], common[keyword]) {
+			merged[keyword] = byName[keyword]
+		}
+	}
+	return merged, nil
+}
+
+// hasHostName detects "HostName %h", which ssh prints like no HostName, by adding a fallback.
+func (r *Runner) hasHostName(ctx context.Context, name string) bool {
+	file, _ := filepath.Abs(r.cfg.ConfigFile)
+	config := fmt.Sprintf("Include %q\nHostName %s\n", file, unknownHost)
+	s, _ := r.askSSH(ctx, config, "-F", "/dev/stdin", "--", name) // lookUpHost reports a broken file
+	return s.get("hostname") == name
+}
+
+// lookUpHost tells ssh about the Config fields that take precedence, so that `Match user` sees
+// them.
+func (r *Runner) lookUpHost(ctx context.Context, host, port string) (hostSettings, error) {
+	var args []string
+	if r.cfg.ConfigFile != filepath.Join(localAccount().HomeDir, ".ssh", "config") {
+		args = append(args, "-F", r.cfg.ConfigFile) // hides /etc/ssh/ssh_config
+	}
+	if r.cfg.User != "" {
+		args = append(args, "-l", r.cfg.User)
+	}
+	if port != "" {
+		args = append(args, "-p", port)
+	}
+	if r.cfg.KeyFile != "" || r.cfg.Credentials != nil || r.cfg.Signers != nil {
+		args = append(args, "-oIdentityFile=none") // like -i, turns off the default keys
+	}
+	return r.askSSH(ctx, "", append(args, "--", host)...)
+}
+
+// askSSH runs `ssh -G`, or repeats its earlier answer. Failures are not remembered.
+func (r *Runner) askSSH(ctx context.Context, stdin string, args ...string) (hostSettings, error) {
+	question := strings.Join(args, " ")
+	r.mu.Lock()
+	answer := r.answers[question]
+	r.mu.Unlock()
+	if answer != nil {
+		return maps.Clone(answer), nil
+	}
+
+	ctx, cancel := r.withTimeoutUntilClosed(ctx)
+	defer cancel()
+	cmd, stderr := newDetachedCommand(ctx, "ssh", append([]string{"-G", "-T"}, args...)...)
+	cmd.Stdin = strings.NewReader(stdin)
+	out, err := cmd.Output()
+	switch {
+	case ctx.Err() != nil:
+		return nil, fmt.Errorf("`ssh -G` did not finish within %v; check the `Match exec` commands", r.cfg.Timeout)
+	case errors.Is(err, exec.ErrNotFound):
+		return nil, fmt.Errorf("%w; install OpenSSH's client, or log in without this file", err)
+	case err != nil && !errors.Is(err, exec.ErrWaitDelay): // a `Match exec` may have started a daemon
+		return nil, fmt.Errorf("`ssh -G` failed: %s", cmp.Or(process.Tail(stderr.Bytes()), err.Error()))
+	}
+
+	answer = hostSettings{}
+	for line := range strings.Lines(string(out)) {
+		keyword, value, _ := strings.Cut(strings.TrimSpace(line), " ")
+		answer[keyword] = append(answer[keyword], value)
+	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.jumps[route] == nil {
-		r.jumps[route] = r.newJumpHost(route)
+	r.answers[question] = answer
+	return maps.Clone(answer), nil
+}
+
+// get returns the value of a keyword, or "" if it is unset.
+func (s hostSettings) get(keyword string) string { return cmp.Or(s[keyword]...) }
+
+// algorithms returns those of our algorithms that a keyword allows. If there are none, it returns
+// the keyword's own list, because package ssh would replace an empty list with its defaults.
+func (s hostSettings) algorithms(keyword string, ours ...string) []string {
+	if s[keyword] == nil {
+		return ours
 	}
-	return r.jumps[route], nil
+	allowed := strings.Split(s.get(keyword), ",")
+	ours = slices.DeleteFunc(slices.Clone(ours), func(name string) bool { return !slices.Contains(allowed, name) })
+	if len(ours) == 0 {
+		return allowed
+	}
+	return ours
+}
+
+// paths returns the files that a keyword names. ssh prints several on one line without quotes, so a
+// space separates them only if an absolute path follows.
+func (s hostSettings) paths(keyword string) (paths []string) {
+	lines := strings.NewReplacer(" /", "\n/", " ~", "\n~").Replace(strings.Join(s[keyword], "\n"))
+	for path := range strings.SplitSeq(lines, "\n") {
+		if rest, isInHome := strings.CutPrefix(path, "~/"); isInHome {
+			path = "%d/" + rest
+		}
+		if path != "" && path != "none" {
+			paths = append(paths, s.expandTokens(os.ExpandEnv(path)))
+		}
+	}
+	return paths
+}
+
+// expandTokens replaces the tokens that `ssh -G` leaves in its output (ssh_config(5), TOKENS).
+func (s hostSettings) expandTokens(text string) string {
+	local := localAccount()
+	return strings.NewReplacer(
+		"%%", "%", "%h", s.get("hostname"), "%p", s.get("port"), "%r", s.get("user"), "%n", s.get("host"),
+		"%k", cmp.Or(s.get("hostkeyalias"), s.get("host")),
+		"%d", cmp.Or(os.Getenv("HOME"), local.HomeDir), "%u", local.Username, "%i", strconv.Itoa(os.Getuid()),
+	).Replace(text)
+}
+
+// localAccount returns the user of this process, or an empty one if the system does not know it.
+func localAccount() user.User {
+	if account, err := user.Current(); err == nil {
+		return *account
+	}
+	return user.User{}
 }

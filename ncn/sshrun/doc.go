@@ -28,8 +28,8 @@
 //     the context ends.
 //
 // OpenSSH files work unchanged: known_hosts, private keys, and a certificate stored next to its
-// key. [Config] also supports an SSH agent and jump hosts. An ssh_config file is read only if
-// Config.ConfigFile names one.
+// key. [Config] also supports an SSH agent and jump hosts. OpenSSH's configuration applies only
+// if Config.ConfigFile is set, which needs the program ssh.
 //
 // The Runner keeps one connection per node and runs up to [Config.MaxSessions] commands on it. If
 // the server allows fewer sessions than that, the Runner opens additional connections.

@@ -1,8 +1,8 @@
 package sshrun
 
 import (
+	"bufio"
 	"net"
-	"os"
 
 	"golang.org/x/crypto/ssh"
 )
@@ -12,8 +12,7 @@ func ReplaceHost(file []byte, names []string, keys []ssh.PublicKey) []byte {
 	return replaceHostKeys(file, names, keys)
 }
 
-// TryLock is tryFlock for tests.
-func TryLock(f *os.File) (bool, error) { return tryFlock(f) }
-
 // NewFailFastConn wraps a transport as connections do.
-func NewFailFastConn(c net.Conn) net.Conn { return &closeOnReadErrorConn{Conn: c} }
+func NewFailFastConn(c net.Conn) net.Conn {
+	return &closeOnReadErrorConn{Conn: c, in: bufio.NewReader(c)}
+}

@@ -4,10 +4,12 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"crypto/rsa"
 	"errors"
 	"fmt"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 
 	"golang.org/x/crypto/ssh"
@@ -30,26 +32,26 @@ type hostKeyVerifier struct {
 	peer   peer
 	cas    []ssh.PublicKey // Config.HostCAs
 	file   string          // path of known_hosts, or ""
-	known  knownHosts      // content of the file
-	shared []ssh.PublicKey // from Config.SharedKeys; they replace the plain keys of the file
+	known  knownHosts      // content of that file, and of those that ConfigFile names
+	shared []ssh.PublicKey // from Config.SharedKeys; they replace the plain keys of the files
 }
 
 // newHostKeyVerifier returns a verifier for one peer. It reads known_hosts each time, because other
 // programs change the file.
 func (r *Runner) newHostKeyVerifier(ctx context.Context, p peer, override keyOverride) (*hostKeyVerifier, error) {
-	v := &hostKeyVerifier{peer: p, keyOverride: override, cas: r.cfg.HostCAs, file: r.cfg.KnownHosts}
+	v := &hostKeyVerifier{peer: p, keyOverride: override, cas: r.cfg.HostCAs, file: r.knownHostsFile(p)}
+	known, err := r.readKnownHosts(p)
+	if err != nil {
+		return nil, err
+	}
+	v.known = known
+
 	if len(v.pins) > 0 {
 		return v, nil
 	}
-	if v.file == "" && len(v.cas) == 0 {
+	if v.file == "" && len(v.known)+len(v.cas) == 0 {
 		return nil, p.errorf(lifecycle.Invalid, "no host can be trusted: set Config.KnownHosts or HostCAs")
 	}
-
-	known, err := readKnownHosts(v.file)
-	if err != nil {
-		return nil, p.errorf(lifecycle.Invalid, "known hosts: %w", err)
-	}
-	v.known = known
 	v.shared, err = r.readSharedHostKeys(ctx, p)
 	return v, err
 }
@@ -71,21 +73,18 @@ func signatureAlgorithmsOf(key ssh.PublicKey) []string {
 	return []string{key.Type()}
 }
 
-func certificateAlgorithms() []string {
-	return []string{
-		ssh.CertAlgoED25519v01, ssh.CertAlgoECDSA256v01, ssh.CertAlgoECDSA384v01, ssh.CertAlgoECDSA521v01,
-		ssh.CertAlgoRSASHA512v01, ssh.CertAlgoRSASHA256v01,
-	}
-}
-
 // hostKeyAlgorithms returns the host key algorithms to offer. Those of known keys come first, so
 // that a server with several keys sends a known one. The rest are included so that the handshake
 // with an unknown host gets far enough for the error to name its key.
 func (v *hostKeyVerifier) hostKeyAlgorithms() []string {
+	supported := ssh.SupportedAlgorithms().HostKeys
+	isCertificate := func(algo string) bool { return strings.Contains(algo, "-cert-") }
+
 	var all []string
 	hasCA := func(address string) bool { return len(v.trustedCAs(address)) > 0 }
 	if len(v.pins) == 0 && slices.ContainsFunc(v.peer.hostKeyLookupAddresses(), hasCA) {
-		all = certificateAlgorithms()
+		all = slices.DeleteFunc(slices.Clone(supported), func(algo string) bool { return !isCertificate(algo) })
+		slices.Reverse(all) // like OpenSSH, prefer Ed25519
 	}
 	for _, key := range slices.Concat(v.pins, v.shared) {
 		all = append(all, signatureAlgorithmsOf(key)...)
@@ -93,11 +92,7 @@ func (v *hostKeyVerifier) hostKeyAlgorithms() []string {
 	for _, entry := range v.known.keysForPeer(v.peer) {
 		all = append(all, signatureAlgorithmsOf(entry.key)...)
 	}
-	for _, algo := range ssh.SupportedAlgorithms().HostKeys {
-		if !slices.Contains(certificateAlgorithms(), algo) {
-			all = append(all, algo)
-		}
-	}
+	all = append(all, slices.DeleteFunc(supported, isCertificate)...)
 
 	var unique []string
 	for _, algo := range all {
@@ -110,9 +105,12 @@ func (v *hostKeyVerifier) hostKeyAlgorithms() []string {
 
 // verifyHostKey returns a Denied error unless key is accepted for the peer.
 func (v *hostKeyVerifier) verifyHostKey(key ssh.PublicKey) error {
-	if line := v.known.findRevocationLine(key); line > 0 {
-		return v.newDeniedError(unwrapCertificateKey(key),
-			"%s:%d has revoked the key or its CA; find out who responds there", v.file, line)
+	plain := unwrapCertificateKey(key)
+	if line := v.known.findRevocation(key); line != "" {
+		return v.newDeniedError(plain, "%s has revoked the key or its CA; find out who responds there", line)
+	}
+	if v.isTooShort(plain) {
+		return v.newDeniedError(plain, "it is shorter than RequiredRSASize; give the node a new key")
 	}
 	if v.acceptUnknown {
 		return nil
@@ -142,11 +140,24 @@ func (v *hostKeyVerifier) verifyHostKey(key ssh.PublicKey) error {
 	return v.checkKeyIsKnown(key)
 }
 
+func (v *hostKeyVerifier) isTooShort(key ssh.PublicKey) bool {
+	required, _ := strconv.Atoi(v.peer.settings.get("requiredrsasize"))
+	if key, ok := key.(ssh.CryptoPublicKey); ok {
+		public, isRSA := key.CryptoPublicKey().(*rsa.PublicKey)
+		return isRSA && public.N.BitLen() < required
+	}
+	return false
+}
+
 // checkCertificate verifies that cert is a valid host certificate for one of the peer's names,
 // signed by a CA that is trusted for that name.
 func (v *hostKeyVerifier) checkCertificate(cert *ssh.Certificate) error {
 	if cert.CertType != ssh.HostCert {
 		return errors.New("it is not a host certificate")
+	}
+	allowed := v.peer.settings.algorithms("casignaturealgorithms", cert.Signature.Format)
+	if !slices.Contains(allowed, cert.Signature.Format) {
+		return fmt.Errorf("CASignatureAlgorithms does not allow %s", cert.Signature.Format)
 	}
 
 	var first error
@@ -181,7 +192,8 @@ func (v *hostKeyVerifier) checkKeyIsKnown(key ssh.PublicKey) error {
 		return v.newDeniedError(key,
 			"key mismatch: %s:%d has %s; another machine responds there, or the node was reinstalled "+
 				"and its new key was not saved; %s, then remove the old keys with `%s`",
-			v.file, known[0].line, ssh.FingerprintSHA256(known[0].key), adviseComparison(key), v.formatRemoveCommand())
+			known[0].file, known[0].line, ssh.FingerprintSHA256(known[0].key), adviseComparison(key),
+			v.formatRemoveCommand(known[0].file))
 	}
 
 	remedy := "add a host certificate"
@@ -209,13 +221,13 @@ func adviseComparison(key ssh.PublicKey) string {
 		shortKeyType(key))
 }
 
-// formatRemoveCommand returns a command line that removes the peer's keys from the file.
-func (v *hostKeyVerifier) formatRemoveCommand() string {
+// formatRemoveCommand returns a command line that removes the peer's keys from a file.
+func (v *hostKeyVerifier) formatRemoveCommand(file string) string {
 	var commands []string
 	for _, address := range v.peer.hostKeyLookupAddresses() {
 		if len(v.known.findEntries("", address)) > 0 {
 			name := knownhosts.Normalize(address)
-			commands = append(commands, "ssh-keygen -R "+quoteIfNeeded(name)+" -f "+quoteIfNeeded(v.file))
+			commands = append(commands, "ssh-keygen -R "+quoteIfNeeded(name)+" -f "+quoteIfNeeded(file))
 		}
 	}
 	return strings.Join(commands, "; ")

@@ -16,15 +16,23 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
+// maxJumpDepth stops jump host loops, such as the one that a ProxyJump under "Host *" creates.
+const maxJumpDepth = 8
+
 // jumpHost is the last hop of a ProxyJump route. Its Runner connects through the preceding hops.
 type jumpHost struct {
 	*Runner
 	node lifecycle.Node
-	peer peer
-	err  error // why the host's name is unusable
 }
 
-func (r *Runner) newJumpHost(route string) *jumpHost {
+// jumpHostFor returns the jump host of a route, which all nodes share.
+func (r *Runner) jumpHostFor(route string) *jumpHost {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if j := r.jumps[route]; j != nil {
+		return j
+	}
+
 	comma := strings.LastIndexByte(route, ',')
 	spec := strings.TrimSpace(route[comma+1:])
 
@@ -38,22 +46,12 @@ func (r *Runner) newJumpHost(route string) *jumpHost {
 		cfg.User, address = address[:at], address[at+1:]
 	}
 
-	j := &jumpHost{Runner: New(cfg), node: lifecycle.Node{Name: "jump", Addr: address}}
-	j.file = r.file
+	j := &jumpHost{Runner: New(cfg), node: lifecycle.Node{Name: "jump", Addr: cmp.Or(address, spec, route)}}
 	j.jumpDepth = r.jumpDepth + 1
 	if r.cfg.ProxyJump != "" { // in OpenSSH, a node's user does not apply to a config file's jump host
 		j.jumpUser = cmp.Or(r.cfg.User, r.jumpUser)
 	}
-
-	var err error
-	j.peer, err = j.peerFromNode(j.node)
-	j.peer.name = j.peer.host
-	if err == nil && address == "" {
-		err = errors.New("must be [user@]host[:port]")
-	}
-	if err != nil {
-		j.err = lifecycle.Invalid.Errorf("Config.ProxyJump has the host %q: %s", spec, lifecycle.CauseText(err))
-	}
+	r.jumps[route] = j
 	return j
 }
 
@@ -64,11 +62,13 @@ func (r *Runner) listJumpHosts() []*jumpHost {
 }
 
 // JumpHostBootIDs returns the Linux boot IDs of the jump hosts, so that a caller can detect whether
-// a node is one of them. It omits jump hosts that are unreachable or do not allow commands, and
-// those from Config.ConfigFile that no call has used yet.
+// a node is one of them. It omits jump hosts that are unreachable or do not allow commands, those
+// from Config.ConfigFile that no call has used yet, and any that a ProxyCommand passes through.
 func (r *Runner) JumpHostBootIDs(ctx context.Context) (ids []string) {
 	cmd := lifecycle.Command{Name: "sshrun.boot-id", Script: "cat /proc/sys/kernel/random/boot_id", ReadOnly: true}
-	_, _ = r.jumpHostFor(peer{settings: &hostSettings{}}) // creates the jump host for Config.ProxyJump
+	if r.cfg.ProxyJump != "" {
+		r.jumpHostFor(r.cfg.ProxyJump)
+	}
 	for _, j := range r.listJumpHosts() {
 		within, cancel := j.withTimeoutUntilClosed(ctx)
 		out, err := j.Run(within, j.node, cmd)
@@ -81,30 +81,29 @@ func (r *Runner) JumpHostBootIDs(ctx context.Context) (ids []string) {
 	return ids
 }
 
-// dialPeer connects to a peer, through its jump host if it has one.
+// dialPeer connects to a peer, through its jump host or ProxyCommand if it has one.
 func (r *Runner) dialPeer(ctx context.Context, p peer) (net.Conn, error) {
-	j, err := r.jumpHostFor(p)
+	route := cmp.Or(r.cfg.ProxyJump, p.settings.get("proxyjump"))
 	switch {
-	case err != nil:
-		return nil, lifecycle.Invalid.Errorf("%w", err)
-	case j != nil:
-		return j.dialTarget(ctx, "tcp", p.dialAddress())
+	case route != "" && r.jumpDepth >= maxJumpDepth:
+		return nil, lifecycle.Invalid.Errorf("the jump hosts form a loop; set ProxyJump none for the first one")
+	case route != "":
+		return r.jumpHostFor(route).dialTarget(ctx, p.dialAddress())
+	case p.settings.get("proxycommand") != "":
+		return r.dialProxyCommand(p)
 	}
 	return r.cfg.Dial(ctx, "tcp", p.dialAddress())
 }
 
 // dialTarget connects to an address through the jump host (RFC 4254, section 7.2). A refusal by the
 // jump host is Invalid, so that callers do not mistake it for a response from the node.
-func (j *jumpHost) dialTarget(ctx context.Context, network, address string) (net.Conn, error) {
-	if j.err != nil {
-		return nil, j.err
-	}
+func (j *jumpHost) dialTarget(ctx context.Context, address string) (net.Conn, error) {
 	if !j.trackCallUnlessClosed() {
 		return nil, errRunnerClosed
 	}
 	defer j.wg.Done()
 
-	transport, err := j.openForwardChannel(ctx, network, address)
+	transport, err := j.openForwardChannel(ctx, address)
 	refusal, refused := errors.AsType[*ssh.OpenChannelError](err)
 	kind := lifecycle.KindOf(err)
 	switch {
@@ -112,22 +111,30 @@ func (j *jumpHost) dialTarget(ctx context.Context, network, address string) (net
 		return transport, nil
 	case refused && refusal.Reason == ssh.Prohibited:
 		return nil, lifecycle.Invalid.Errorf("jump host %s does not forward to %s: %w; see AllowTcpForwarding and "+
-			"PermitOpen in its sshd_config", j.peer.name, address, err)
-	case kind == lifecycle.Denied || kind == lifecycle.Unauthenticated || kind == lifecycle.Invalid:
+			"PermitOpen in its sshd_config", j.node.Addr, address, err)
+	case kind == lifecycle.Unauthenticated:
+		return nil, lifecycle.Invalid.Errorf("jump host %s; if it needs a password, log in to it with a "+
+			"ControlMaster, and replace ProxyJump with `ProxyCommand ssh -W %%h:%%p HOST`", err.Error())
+	case kind == lifecycle.Denied || kind == lifecycle.Invalid:
 		return nil, lifecycle.Invalid.Errorf("jump host %s", err.Error())
 	}
-	return nil, fmt.Errorf("through the jump host %s: %s", j.peer.name, err.Error())
+	return nil, fmt.Errorf("through the jump host %s: %s", j.node.Addr, err.Error())
 }
 
 // openForwardChannel opens a channel to an address, reconnecting to the jump host if the existing
 // connection is dead.
-func (j *jumpHost) openForwardChannel(ctx context.Context, network, address string) (net.Conn, error) {
+func (j *jumpHost) openForwardChannel(ctx context.Context, address string) (net.Conn, error) {
+	p, err := j.peerFromNode(ctx, j.node)
+	if err != nil {
+		return nil, err
+	}
+	p.name = p.host // like ssh, look up the host key by HostName, not by alias
 	for {
-		c, fresh, err := j.acquireConn(ctx, j.peer, keyOverride{})
+		c, fresh, err := j.acquireConn(ctx, p, keyOverride{})
 		if err != nil {
 			return nil, err
 		}
-		channel, err := c.client.DialContext(ctx, network, address)
+		channel, err := c.client.DialContext(ctx, "tcp", address)
 		if err == nil {
 			return j.relayThroughPipe(c, channel), nil
 		}
@@ -135,7 +142,7 @@ func (j *jumpHost) openForwardChannel(ctx context.Context, network, address stri
 		if fresh || ctx.Err() != nil || errors.As(err, new(*ssh.OpenChannelError)) {
 			return nil, err
 		}
-		j.retireConn(j.connsForPeer(j.peer), c)
+		j.retireConn(j.connsForPeer(p), c)
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"crypto/sha1"
 	"encoding/base64"
 	"net"
+	"path"
 	"strings"
 )
 
@@ -39,29 +40,10 @@ func matchesHostPatterns(patterns []string, name string) bool {
 	return matched
 }
 
-// wildcardMatch matches s against a pattern with * and ?, giving separators no special meaning. On
-// a mismatch, it backtracks only to the most recent *.
+// wildcardMatch matches a host name or port against a pattern in which only * and ? are special.
 func wildcardMatch(pattern, s string) bool {
-	afterStar, retryFrom := "", ""
-	starred := false
-	for s != "" || pattern != "" {
-		canAdvance := pattern != "" && s != ""
-		switch {
-		case pattern != "" && pattern[0] == '*':
-			pattern = pattern[1:]
-			starred = true
-			afterStar = pattern
-			retryFrom = s
-		case canAdvance && (pattern[0] == '?' || pattern[0] == s[0]):
-			pattern, s = pattern[1:], s[1:]
-		case starred && retryFrom != "":
-			retryFrom = retryFrom[1:]
-			pattern, s = afterStar, retryFrom
-		default:
-			return false
-		}
-	}
-	return true
+	matches, _ := path.Match(strings.NewReplacer(`\`, `\\`, `[`, `\[`).Replace(pattern), s)
+	return matches
 }
 
 // matchesHashedName reports whether hashed (|1|salt|HMAC-SHA1) is the hash of name.
@@ -74,11 +56,7 @@ func matchesHashedName(hashed, name string) bool {
 	if err != nil {
 		return false
 	}
-	want, err := base64.StdEncoding.DecodeString(parts[3])
-	if err != nil {
-		return false
-	}
 	mac := hmac.New(sha1.New, salt)
 	mac.Write([]byte(name))
-	return hmac.Equal(mac.Sum(nil), want)
+	return base64.StdEncoding.EncodeToString(mac.Sum(nil)) == parts[3]
 }

@@ -1,10 +1,8 @@
 package sshrun
 
 import (
-	"bufio"
 	"bytes"
 	"context"
-	"encoding/base64"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -12,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/google/renameio/v2"
@@ -31,10 +30,10 @@ import (
 // this package respect.
 //
 // Errors: [lifecycle.Invalid] for unreadable keys or an unreadable file; [lifecycle.Denied] for a
-// key that the file marks as revoked; [lifecycle.Timeout] or [lifecycle.Canceled] when ctx ends
+// key that a file marks as revoked; [lifecycle.Timeout] or [lifecycle.Canceled] when ctx ends
 // while waiting for the lock. In all these cases the file is unchanged.
 func (r *Runner) SetHostKeys(ctx context.Context, node lifecycle.Node, keys []string) error {
-	p, err := r.peerFromNode(node)
+	p, err := r.peerFromNode(ctx, node)
 	if err != nil {
 		return err
 	}
@@ -44,16 +43,17 @@ func (r *Runner) SetHostKeys(ctx context.Context, node lifecycle.Node, keys []st
 		return err
 	case len(parsed) == 0:
 		return p.errorf(lifecycle.Invalid, "no host key was given; the node would be unreachable without a known key")
-	case r.cfg.KnownHosts == "" && r.cfg.SharedKeys == nil:
+	case r.knownHostsFile(p) == "" && r.cfg.SharedKeys == nil:
 		return p.errorf(lifecycle.Invalid, "there is no file to store host keys in: set Config.KnownHosts")
 	}
-
-	select {
-	case r.rewriteLock <- struct{}{}:
-		defer func() { <-r.rewriteLock }()
-	case <-ctx.Done():
-		return p.errorf(lifecycle.KindOf(ctx.Err()), "waiting for another SetHostKeys: %w; the file is unchanged",
-			context.Cause(ctx))
+	known, err := r.readKnownHosts(p)
+	if err != nil {
+		return err
+	}
+	for _, key := range parsed {
+		if line := known.findRevocation(key); line != "" {
+			return p.errorf(lifecycle.Denied, "%s has revoked the key %s", line, ssh.FingerprintSHA256(key))
+		}
 	}
 
 	store := r.rewriteKnownHosts
@@ -76,13 +76,20 @@ func (r *Runner) SetHostKeys(ctx context.Context, node lifecycle.Node, keys []st
 
 // rewriteKnownHosts replaces the peer's keys in the known_hosts file while holding the file's lock.
 func (r *Runner) rewriteKnownHosts(ctx context.Context, p peer, keys []ssh.PublicKey) error {
-	file, err := filepath.EvalSymlinks(r.cfg.KnownHosts)
+	file, err := filepath.EvalSymlinks(r.knownHostsFile(p))
 	if errors.Is(err, fs.ErrNotExist) {
-		file, err = r.cfg.KnownHosts, nil
+		file, err = r.knownHostsFile(p), nil
 	}
 	if err != nil {
 		return p.errorf(lifecycle.Invalid, "known hosts: %w", err)
 	}
+	if info, err := os.Stat(file); err == nil && !info.Mode().IsRegular() { // such as /dev/null
+		return p.errorf(lifecycle.Invalid, "%s is not a regular file: set Config.KnownHosts to one", file)
+	}
+	if names := p.knownHostsNames(); strings.ContainsAny(strings.Join(names, ""), " \t,*?!|#@") {
+		return p.errorf(lifecycle.Invalid, "a known_hosts file cannot hold the names %q; the file is unchanged", names)
+	}
+
 	unlock, err := acquireLockFile(ctx, file)
 	if err != nil {
 		return p.errorf(lifecycle.KindOf(err), "%s.lock: %w; another process is rewriting the file", file, err)
@@ -94,47 +101,10 @@ func (r *Runner) rewriteKnownHosts(ctx context.Context, p peer, keys []ssh.Publi
 		return p.errorf(lifecycle.Invalid, "known hosts: %w", err)
 	}
 	text := replaceHostKeys(old, p.knownHostsNames(), keys)
-	if err := checkKnownHostsAcceptKeys(parseKnownHosts(text), p, keys); err != nil {
-		return err
-	}
-
-	if err := replaceFile(file, text); err != nil {
+	if err := renameio.WriteFile(file, text, 0o600, renameio.WithTempDir(filepath.Dir(file))); err != nil {
 		return p.errorf(lifecycle.Internal, "known hosts: %w; the file is unchanged", err)
 	}
 	return syncDir(p, filepath.Dir(file))
-}
-
-// replaceFile replaces a file atomically, and keeps its permissions.
-func replaceFile(file string, text []byte) error {
-	temp, err := renameio.NewPendingFile(file, renameio.WithTempDir(filepath.Dir(file)),
-		renameio.WithExistingPermissions())
-	if err != nil {
-		return err
-	}
-	defer func() { _ = temp.Cleanup() }()
-
-	if _, err := temp.Write(text); err != nil {
-		return err
-	}
-	return temp.CloseAtomicallyReplace()
-}
-
-// checkKnownHostsAcceptKeys verifies that the rewritten file accepts keys for the peer. It runs
-// before the old file is replaced.
-func checkKnownHostsAcceptKeys(known knownHosts, p peer, keys []ssh.PublicKey) error {
-	for _, key := range keys {
-		if known.findRevocationLine(key) > 0 {
-			return p.errorf(lifecycle.Denied, "the key %s is revoked; the file is unchanged",
-				ssh.FingerprintSHA256(key))
-		}
-		for _, name := range p.hostKeyAddresses() {
-			if !known.findEntries("", name).containsKey(key) {
-				return p.errorf(lifecycle.Invalid, "a known_hosts file cannot hold the name %q; the file is unchanged",
-					name)
-			}
-		}
-	}
-	return nil
 }
 
 func syncDir(p peer, dir string) error {
@@ -156,11 +126,11 @@ func acquireLockFile(ctx context.Context, file string) (unlock func(), err error
 		return nil, err
 	}
 	for {
-		locked, err := tryFlock(f)
-		if locked {
+		err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
+		if err == nil {
 			return func() { _ = f.Close() }, nil
 		}
-		if err != nil {
+		if !errors.Is(err, syscall.EWOULDBLOCK) && !errors.Is(err, syscall.EINTR) {
 			_ = f.Close()
 			return nil, err
 		}
@@ -175,17 +145,13 @@ func acquireLockFile(ctx context.Context, file string) (unlock func(), err error
 // names are in known_hosts format ("host", "[host]:port").
 func replaceHostKeys(file []byte, names []string, keys []ssh.PublicKey) []byte {
 	var out bytes.Buffer
-	lines := bufio.NewScanner(bytes.NewReader(file))
-	lines.Buffer(nil, len(file)+1)
-	for lines.Scan() {
-		line := lines.Text()
-		if line, keep := removeHostsFromLine(line, names); keep {
+	for line := range strings.Lines(string(file)) {
+		if line, keep := removeHostsFromLine(strings.TrimRight(line, "\r\n"), names); keep {
 			out.WriteString(line + "\n")
 		}
 	}
 	for _, key := range keys {
-		fmt.Fprintf(&out, "%s %s %s\n", strings.Join(names, ","), key.Type(),
-			base64.StdEncoding.EncodeToString(key.Marshal()))
+		fmt.Fprintf(&out, "%s %s", strings.Join(names, ","), ssh.MarshalAuthorizedKey(key))
 	}
 	return out.Bytes()
 }

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -216,9 +217,7 @@ func TestALockHeldElsewhereEndsWithTheContext(t *testing.T) {
 		lock, err := os.Create(file + ".lock")
 		require.NoError(t, err)
 		defer func() { _ = lock.Close() }()
-		locked, err := sshrun.TryLock(lock)
-		require.NoError(t, err)
-		require.True(t, locked)
+		require.NoError(t, syscall.Flock(int(lock.Fd()), syscall.LOCK_EX))
 
 		begin := time.Now()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)

@@ -116,6 +116,22 @@ func TestKnownHostsWithAStrayLine(t *testing.T) {
 	require.Contains(t, string(text), stray)
 }
 
+func TestPrivateKeyThatEveryoneCanReadIsRejected(t *testing.T) {
+	// The shipped Deployment mounts its key with mode 0440.
+	for mode, kind := range map[os.FileMode]lifecycle.Kind{0o644: lifecycle.Invalid, 0o440: ""} {
+		t.Run(mode.String(), func(t *testing.T) {
+			s := startEchoServer(t)
+			key := writeFile(t, t.TempDir(), "id_ed25519", privateKeyPEM(t, "us"))
+			require.NoError(t, os.Chmod(key, mode))
+
+			err := runOnce(t, sshrun.Config{KeyFile: key, KnownHosts: knownHostsOf(t, s)}, s.asNode())
+
+			require.Equal(t, kind, lifecycle.KindOf(err), "%v", err)
+			require.Equal(t, kind == "", s.stats().dials > 0)
+		})
+	}
+}
+
 // serveAgent returns the socket of an agent with the keys of these seeds.
 func serveAgent(t *testing.T, seeds ...string) string {
 	t.Helper()

@@ -1,6 +1,7 @@
 package sshrun
 
 import (
+	"cmp"
 	"context"
 	"net"
 	"net/netip"
@@ -21,13 +22,14 @@ type peer struct {
 	host string
 	port string
 
-	settings *hostSettings // from Config.ConfigFile
+	settings hostSettings // from Config.ConfigFile
 }
 
-var hostNamePattern = regexp.MustCompile(`^[A-Za-z0-9]([-A-Za-z0-9.]{0,251}[A-Za-z0-9])?$`)
+// hostNamePattern matches host names, ssh's aliases and IPv6 zones. None has a shell metacharacter.
+var hostNamePattern = regexp.MustCompile(`^\w[-\w.+]{0,252}$`)
 
 // peerFromNode validates node and returns its peer. A malformed name, address or port is Invalid.
-func (r *Runner) peerFromNode(node lifecycle.Node) (peer, error) {
+func (r *Runner) peerFromNode(ctx context.Context, node lifecycle.Node) (peer, error) {
 	if err := lifecycle.CheckName(node.Name); err != nil {
 		return peer{}, lifecycle.Wrap(err, "")
 	}
@@ -35,28 +37,51 @@ func (r *Runner) peerFromNode(node lifecycle.Node) (peer, error) {
 		return peer{}, err
 	}
 
-	p := peer{name: node.Name, host: node.Addr}
+	p := peer{name: node.Name, host: cmp.Or(node.Addr, node.Name)}
 	if r.cfg.Port != 0 {
 		p.port = strconv.Itoa(r.cfg.Port)
 	}
-	if node.Addr == "" {
-		p.host = node.Name
-	} else if host, port, err := net.SplitHostPort(node.Addr); err == nil {
+	host, port, err := net.SplitHostPort(node.Addr)
+	hasPort := err == nil
+	if hasPort {
 		p.host, p.port = host, port
 	}
 	p.host = strings.TrimSuffix(strings.TrimPrefix(p.host, "["), "]")
-	if err := r.applyConfigFile(&p, node.Addr); err != nil {
-		return peer{}, p.errorf(lifecycle.Invalid, "%s: %w", r.cfg.ConfigFile, err)
-	}
-
-	if _, err := netip.ParseAddr(p.host); err != nil && !hostNamePattern.MatchString(p.host) {
+	if !isValidHost(p.host) {
 		return peer{}, p.errorf(lifecycle.Invalid, "%q is not an address: must be host, host:port, or an IP address",
 			node.Addr)
 	}
-	if n, err := strconv.ParseUint(p.port, 10, 16); err != nil || n == 0 {
+	if (hasPort || r.cfg.Port != 0) && !isValidPort(p.port) {
 		return peer{}, p.errorf(lifecycle.Invalid, "%q has no valid port", node.Addr)
 	}
+	if r.jumpDepth > 0 { // a jump host has no name
+		p.name = p.host
+	}
+
+	if r.cfg.ConfigFile == "" {
+		p.port = cmp.Or(p.port, "22")
+		return p, nil
+	}
+	if err := r.applyConfigFile(ctx, &p, hasPort); err != nil {
+		if ctx.Err() != nil {
+			return peer{}, p.contextError(ctx, "reading "+r.cfg.ConfigFile)
+		}
+		return peer{}, p.errorf(lifecycle.Invalid, "%s: %w", r.cfg.ConfigFile, err)
+	}
 	return p, nil
+}
+
+func isValidPort(port string) bool {
+	n, err := strconv.ParseUint(port, 10, 16)
+	return err == nil && n > 0
+}
+
+func isValidHost(host string) bool {
+	ip, err := netip.ParseAddr(host)
+	if err != nil {
+		return hostNamePattern.MatchString(host)
+	}
+	return ip.Zone() == "" || hostNamePattern.MatchString(ip.Zone())
 }
 
 func (p peer) errorf(kind lifecycle.Kind, format string, args ...any) error {
@@ -72,18 +97,21 @@ func (p peer) connKey() string { return p.name + " " + p.dialAddress() }
 
 // hostKeyAddresses returns the addresses under which the peer's host keys are stored.
 func (p peer) hostKeyAddresses() []string {
+	if alias := p.settings.get("hostkeyalias"); alias != "" {
+		return []string{net.JoinHostPort(alias, "22")}
+	}
 	return slices.Compact([]string{strings.ToLower(net.JoinHostPort(p.name, p.port)), strings.ToLower(p.dialAddress())})
 }
 
 // hostKeyLookupAddresses returns hostKeyAddresses followed by the same names without a port, which
 // OpenSSH tries last (sshconnect.c).
 func (p peer) hostKeyLookupAddresses() []string {
-	portless := p
-	portless.port = "22"
-	if p == portless {
+	if p.port == "22" {
 		return p.hostKeyAddresses()
 	}
-	return append(p.hostKeyAddresses(), portless.hostKeyAddresses()...)
+	portless := p
+	portless.port = "22"
+	return slices.Compact(append(p.hostKeyAddresses(), portless.hostKeyAddresses()...))
 }
 
 // knownHostsNames returns the peer's names in known_hosts format.

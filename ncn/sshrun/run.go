@@ -44,7 +44,7 @@ import (
 // once the other commands on it have finished. A blocked Read from cmd.Stdin may outlive Run, but
 // no new Read is started.
 func (r *Runner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
-	p, err := r.peerFromNode(node)
+	p, err := r.peerFromNode(ctx, node)
 	if err != nil {
 		return lifecycle.Result{}, err
 	}

@@ -12,6 +12,7 @@ import (
 	"io"
 	"maps"
 	"net"
+	"os"
 	"sync"
 	"testing"
 	"time"
@@ -24,7 +25,13 @@ import (
 	"github.com/ncnkit/lifecycle/internal/envelope"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	if len(os.Args) == 3 && os.Args[1] == "tunnel" {
+		runTunnel(os.Args[2])
+		return
+	}
+	goleak.VerifyTestMain(m)
+}
 
 // hangGuard is Config.Timeout for tests on the real clock. The default is tested in synctest.
 const hangGuard = time.Minute

@@ -40,20 +40,12 @@ func (r *Runner) readSharedHostKeys(ctx context.Context, p peer) ([]ssh.PublicKe
 	return nil, p.errorf(lifecycle.Internal, "cannot read shared host keys (command not run): %w", cause)
 }
 
-// storeSharedHostKeys stores keys in Config.SharedKeys, unless known_hosts revokes one of them.
 func (r *Runner) storeSharedHostKeys(ctx context.Context, p peer, keys []ssh.PublicKey) error {
-	known, err := readKnownHosts(r.cfg.KnownHosts)
-	if err != nil {
-		return p.errorf(lifecycle.Invalid, "known hosts: %w", err)
-	}
 	var lines []string
 	for _, key := range keys {
-		if known.findRevocationLine(key) > 0 {
-			return p.errorf(lifecycle.Denied, "cannot store the key %s: it is revoked", ssh.FingerprintSHA256(key))
-		}
 		lines = append(lines, formatAuthorizedKey(key))
 	}
-	err = r.cfg.SharedKeys.SetHostKeys(ctx, lifecycle.Node{Name: p.name, Addr: p.dialAddress()}, lines)
+	err := r.cfg.SharedKeys.SetHostKeys(ctx, lifecycle.Node{Name: p.name, Addr: p.dialAddress()}, lines)
 	return lifecycle.Wrap(err, p.name)
 }
 

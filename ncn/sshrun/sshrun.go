@@ -1,6 +1,7 @@
 package sshrun
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net"
@@ -13,15 +14,14 @@ import (
 )
 
 // Config configures the login, the trusted hosts and the connections. At least one of Signers,
-// KeyFile, Credentials, an IdentityFile of ConfigFile, and AgentSocket is required; their keys are
-// offered in this order.
+// KeyFile, Credentials, AgentSocket and ConfigFile is required, and their keys are offered in this
+// order. As with ssh -i, setting one of the first three turns off ConfigFile's default keys.
 type Config struct {
-	// ConfigFile is the path of an ssh_config(5) file such as ~/.ssh/config, which is read once. A
-	// node is looked up by name, then by address. The supported keywords are HostName, Port, User,
-	// ProxyJump, IdentityFile and IdentitiesOnly; the other Config fields, and a node address that
-	// includes a port, take precedence over them. ProxyCommand and HostKeyAlias are rejected, as
-	// is a supported keyword under a Match other than "all" or "host PATTERNS". Other keywords are
-	// ignored. Default: none.
+	// ConfigFile is the path of an ssh_config(5) file, which `ssh -G` evaluates once for each node.
+	// The account's own ~/.ssh/config may be missing, and is followed by the system's file; any
+	// other is read as with ssh -F. The other Config fields, and a node address that includes a
+	// port, take precedence. docs/reference/site-file.md lists the keywords that apply. Default:
+	// none, and no program is run.
 	ConfigFile string
 	// User is the login name. Default: the user name from Credentials, or else root. With
 	// ConfigFile, the local user replaces root, as in OpenSSH.
@@ -32,8 +32,8 @@ type Config struct {
 	// Signers are parsed keys to log in with.
 	Signers []ssh.Signer
 	// KeyFile is the path of a private key in PEM form. KeyFile is read for each new connection, so
-	// it may be replaced. For a key that the agent holds, the file may be encrypted, or be the
-	// public key (*.pub).
+	// it may be replaced. It is rejected if every user can read it. For a key that the agent holds,
+	// the file may be encrypted, or be the public key (*.pub).
 	KeyFile string
 	// CertificateFile is the path of a user certificate for one of the keys, read for each new
 	// connection and offered first. Default: KeyFile with the suffix "-cert.pub", if that is
@@ -55,7 +55,9 @@ type Config struct {
 	// KnownHosts is the path of a known_hosts file (sshd(8), SSH_KNOWN_HOSTS FILE FORMAT). A node's
 	// key is accepted if the file has the key for the node's name or, if the name is not in the
 	// file, for the node's address. As in OpenSSH, case is ignored, unreadable lines are skipped,
-	// and a line without a port counts for any port that has no line of its own.
+	// and a line without a port counts for any port that has no line of its own. The files
+	// that ConfigFile names follow, and the first file that has a key for the node decides.
+	// Default: the first UserKnownHostsFile of ConfigFile.
 	KnownHosts string
 	// SharedKeys stores the keys of reinstalled nodes instead of KnownHosts, so that other
 	// controllers accept them too. A node's shared keys replace its plain keys in KnownHosts.
@@ -83,7 +85,8 @@ type Config struct {
 	// node is reachable while a jump host is down, so package ncn refuses to erase one; see
 	// [Runner.JumpHostBootIDs].
 	ProxyJump string
-	// Dial opens the connection to a node, or to the first jump host. Default: TCP.
+	// Dial opens the connection to a node, or to the first jump host, unless that has a
+	// ProxyCommand. Default: TCP.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 }
 
@@ -91,19 +94,18 @@ type Config struct {
 // Create one with [New], and call Close when done.
 type Runner struct {
 	cfg       Config
-	file      configFile
 	jumpDepth int    // number of Runners that connect through this one
 	jumpUser  string // a jump host's user, unless ProxyJump or the config file sets one
 
-	rewriteLock chan struct{}      // held while known_hosts is being rewritten
-	base        context.Context    // canceled by Close
-	stop        context.CancelFunc // cancels base
+	base context.Context    // canceled by Close
+	stop context.CancelFunc // cancels base
 
 	mu      sync.Mutex
 	closed  bool
 	targets map[string]*peerConns
-	jumps   map[string]*jumpHost // by the value of ProxyJump
-	wg      sync.WaitGroup       // tracks calls, and the goroutines of connections and abandoned commands
+	jumps   map[string]*jumpHost    // by the value of ProxyJump
+	answers map[string]hostSettings // by the arguments of ssh -G
+	wg      sync.WaitGroup          // tracks calls, and the goroutines of connections and abandoned commands
 }
 
 var _ lifecycle.Runner = (*Runner)(nil)
@@ -111,12 +113,8 @@ var _ lifecycle.Runner = (*Runner)(nil)
 // New returns a Runner. It does no I/O; an invalid cfg is reported as [lifecycle.Invalid] on first
 // use.
 func New(cfg Config) *Runner {
-	if cfg.Credential == "" {
-		cfg.Credential = "ssh"
-	}
-	if cfg.Timeout == 0 {
-		cfg.Timeout = 10 * time.Second
-	}
+	cfg.Credential = cmp.Or(cfg.Credential, "ssh")
+	cfg.Timeout = cmp.Or(cfg.Timeout, 10*time.Second)
 	if cfg.MaxSessions <= 0 {
 		cfg.MaxSessions = 4
 	}
@@ -131,11 +129,10 @@ func New(cfg Config) *Runner {
 	}
 
 	r := &Runner{
-		cfg:         cfg,
-		file:        newConfigFile(cfg.ConfigFile),
-		rewriteLock: make(chan struct{}, 1),
-		targets:     map[string]*peerConns{},
-		jumps:       map[string]*jumpHost{},
+		cfg:     cfg,
+		targets: map[string]*peerConns{},
+		jumps:   map[string]*jumpHost{},
+		answers: map[string]hostSettings{},
 	}
 	r.base, r.stop = context.WithCancel(context.Background())
 	return r
