@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"os/exec"
 	"os/user"
 	"path/filepath"
 	"regexp"
@@ -27,7 +28,8 @@ import (
 )
 
 const (
-	userSSHConfig = "~/.ssh/config"
+	userSSHConfig  = "~/.ssh/config"
+	userKnownHosts = "~/.ssh/known_hosts"
 
 	// maxTestedNodes allows for nodes that are down, without a failed login on every node.
 	maxTestedNodes   = 8
@@ -46,9 +48,8 @@ type sshSettings struct {
 // sshLogin holds the SSH settings that discoverLogin wrote, and the result of testing them.
 type sshLogin struct {
 	sshSettings
-	Node      string // accepted the login; empty if no node did
-	Err       error  // why the login, or sudo on Node, could not be verified
-	ConfigErr error  // why ~/.ssh/config is not used, although it exists
+	Node string // accepted the login; empty if no node did
+	Err  error  // why the login, or sudo on Node, could not be verified
 }
 
 // discoverLogin writes the SSH settings that the ssh command would use into a file from
@@ -70,10 +71,18 @@ func discoverLogin(ctx context.Context, path string, given loginOverrides) (sshL
 	agentKeys := listAgentKeys(ctx)
 
 	// Start with the most likely settings.
-	l := sshLogin{sshSettings: sshSettings{
-		User: cmp.Or(given.User, s.File.SSH.User), KnownHosts: cmp.Or(given.KnownHosts, "~/.ssh/known_hosts"),
-	}}
-	users := l.chooseUser(nodes)
+	l := sshLogin{sshSettings: sshSettings{Config: findSSHConfig(), User: cmp.Or(given.User, s.File.SSH.User)}}
+	users, err := l.chooseUserAndKnownHosts(nodes)
+	if err != nil {
+		return sshLogin{}, err
+	}
+	l.KnownHosts = cmp.Or(given.KnownHosts, l.KnownHosts)
+	if l.KnownHosts == "" { // ~/.ssh/known_hosts may have keys that ssh does not trust for these nodes
+		l.KnownHosts, err = filepath.Abs(filepath.Join(filepath.Dir(path), "known_hosts"))
+		if err != nil {
+			return sshLogin{}, err
+		}
+	}
 	l.Sudo = !slices.Equal(users, []string{"root"})
 	keys := []string{given.Key}
 	if given.Key == "" {
@@ -86,7 +95,7 @@ func discoverLogin(ctx context.Context, path string, given loginOverrides) (sshL
 	// A login with an unrelated default key would also succeed, through the agent or IdentityFile.
 	// An installer needs a key file in any case, to authorize it on the new system.
 	isKeyOptional := given.Key == "" && s.File.Installer == nil
-	hasOtherKeys := l.Agent || l.Config != ""
+	hasOtherKeys := l.Agent || findFirstFile([]string{userSSHConfig}) != ""
 	if l.Key != "" && isKeyOptional && hasOtherKeys {
 		keys = slices.Insert(keys, 0, "")
 	}
@@ -128,35 +137,67 @@ func listNodesToTest(ctx context.Context, s *sitefile.Site) ([]lifecycle.Node, e
 	return nodes, nil
 }
 
-// chooseUser sets Config if that file is usable, and User if all nodes have the same one. It
+// findSSHConfig returns the value for ssh.config, or "" if ssh has no configuration to apply.
+func findSSHConfig() string {
+	if _, err := exec.LookPath("ssh"); err != nil {
+		return ""
+	}
+	// The account's own file need not exist, and brings in /etc/ssh/ssh_config.
+	if account, err := user.Current(); err == nil && expandHome("~/") == filepath.Clean(account.HomeDir) {
+		return userSSHConfig
+	}
+	return findFirstFile([]string{userSSHConfig})
+}
+
+// chooseUserAndKnownHosts sets User and KnownHosts, each if it is the same for all nodes. It
 // returns the distinct users.
-func (l *sshLogin) chooseUser(nodes []lifecycle.Node) (users []string) {
-	l.Config = findFirstFile([]string{userSSHConfig})
+func (l *sshLogin) chooseUserAndKnownHosts(nodes []lifecycle.Node) (users []string, err error) {
+	account, err := user.Current()
+	if err != nil {
+		account = &user.User{Username: "root"}
+	}
+	if l.Config == "" {
+		l.User, l.KnownHosts = cmp.Or(l.User, account.Username), userKnownHosts
+		return []string{l.User}, nil
+	}
+
 	runner := l.newRunner()
 	defer func() { _ = runner.Close() }()
+	var files []string
 	for _, n := range nodes {
 		name, err := runner.LoginUser(n)
 		if err != nil {
-			l.Config = ""
-			l.ConfigErr = err
-			break
+			return nil, err
 		}
-		if !slices.Contains(users, name) {
-			users = append(users, name)
+		file, err := runner.KnownHostsFile(n)
+		if err != nil {
+			return nil, err
 		}
+		users, files = append(users, name), append(files, file)
 	}
 
-	if l.Config == "" {
-		if local, err := user.Current(); err == nil {
-			l.User = cmp.Or(l.User, local.Username)
-		}
-	} else if len(users) == 1 {
+	l.KnownHosts = chooseKnownHosts(slices.Compact(files), account.HomeDir)
+	if users = slices.Compact(slices.Sorted(slices.Values(users))); len(users) == 1 {
 		l.User = users[0]
 	}
 	if l.User != "" {
-		return []string{l.User}
+		return []string{l.User}, nil
 	}
-	return users
+	return users, nil
+}
+
+// chooseKnownHosts returns the file in which ssh stores the keys of all nodes, or "".
+func chooseKnownHosts(files []string, home string) string {
+	switch {
+	case len(files) == 0:
+		return userKnownHosts
+	case len(files) > 1, files[0] == "", files[0] == os.DevNull:
+		return ""
+	}
+	if inHome, isInHome := strings.CutPrefix(files[0], filepath.Clean(home)+"/"); isInHome {
+		return "~/" + inHome
+	}
+	return files[0]
 }
 
 // tryKeys sets Key to the first key that a node accepts, and corrects Sudo.
@@ -232,10 +273,11 @@ func needsSudo(err error) bool {
 	return ok && slices.Contains(option.Options, "Config.Sudo")
 }
 
-// newRunner returns the runner that sitefile.Load creates for these settings.
+// newRunner returns the runner that sitefile.Load creates for these settings, but without ssh's
+// default keys. Those are tried one by one, so that the site file can name the one that works.
 func (s sshSettings) newRunner() *sshrun.Runner {
 	cfg := sshrun.Config{
-		User: s.User, Sudo: s.Sudo,
+		User: s.User, Sudo: s.Sudo, Signers: []ssh.Signer{},
 		ConfigFile: expandHome(s.Config), KeyFile: expandHome(s.Key), KnownHosts: expandHome(s.KnownHosts),
 	}
 	if s.Agent {

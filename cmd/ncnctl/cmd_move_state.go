@@ -108,6 +108,9 @@ func writeSiteFilesTar(w io.Writer, f sitefile.File, dir string, began time.Time
 	if _, err := os.Stat(f.SSH.Key + "-cert.pub"); err == nil && f.SSH.Key != "" && f.SSH.Certificate == "" {
 		f.SSH.Certificate = f.SSH.Key + "-cert.pub"
 	}
+	if _, err := os.Stat(f.SSH.Config); errors.Is(err, fs.ErrNotExist) { // only ~/.ssh/config may be missing
+		f.SSH.Config = ""
+	}
 
 	paths := f.LocalPathFields()
 	for _, name := range slices.Sorted(maps.Keys(paths)) {

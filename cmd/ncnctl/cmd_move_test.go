@@ -70,6 +70,24 @@ func loadSiteIn(t *testing.T, dir string) *sitefile.Site {
 	return s
 }
 
+// init records ~/.ssh/config even if it is missing, but ssh would reject a missing copy.
+func TestMovedSiteDoesNotNameAMissingSSHConfig(t *testing.T) {
+	here, there := t.TempDir(), filepath.Join(t.TempDir(), "moved")
+	writeFileIn(
+		t,
+		here,
+		"site.yaml",
+		"{cluster: c, inventory: kubernetes, kubeconfig: k, journal: j, ssh: {config: missing, key: id, knownHosts: kh}}",
+	)
+	s := loadSiteIn(t, here)
+	s.NCN.Inventory = fakes.NewCluster(t, fakes.Layout{Masters: 3}).Site().Inventory
+	s.NCN.Exec, s.NCN.Kube = localShell{}, nil
+
+	require.NoError(t, moveStateToNode(t.Context(), s, "ncn-m002", there))
+
+	require.Empty(t, loadSiteIn(t, there).File.SSH.Config)
+}
+
 func TestMoveLeavesOneCopyInUse(t *testing.T) {
 	here, there := t.TempDir(), filepath.Join(t.TempDir(), "new place")
 	writeFileIn(t, here, "site.yaml",

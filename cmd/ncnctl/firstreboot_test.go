@@ -5,6 +5,7 @@ import (
 	"encoding/pem"
 	"net"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -51,6 +52,14 @@ func newWorkstation(t *testing.T) workstation {
 
 func (w workstation) write(name, text string) {
 	require.NoError(w.t, os.WriteFile(filepath.Join(w.sshDir, name), []byte(text), 0o600))
+}
+
+// writeConfig keeps ssh away from the developer's files, which it finds without $HOME.
+func (w workstation) writeConfig(text string) {
+	if _, err := exec.LookPath("ssh"); err != nil {
+		w.t.Skip("needs ssh")
+	}
+	w.write("config", text+"Host *\n UserKnownHostsFile "+w.sshDir+"/known_hosts\n GlobalKnownHostsFile none\n")
 }
 
 func (w workstation) writeKey(name string, key any) {
@@ -123,12 +132,12 @@ func TestInitRecordsTheLoginThatWorks(t *testing.T) {
 		"an IdentityFile, and an unrelated key": {func(w workstation) {
 			w.writeKey("id_ed25519", w.otherKey)
 			w.writeKey("cluster", w.key)
-			w.write("config", "IdentityFile ~/.ssh/cluster\n")
+			w.writeConfig("IdentityFile ~/.ssh/cluster\n")
 		}, sitefile.SSH{User: me, Config: "config"}},
 		"an IdentityFile for only some nodes": {func(w workstation) {
 			w.writeKey("id_rsa", w.key)
 			w.writeKey("cluster", w.key)
-			w.write("config", "Host master*\n IdentityFile ~/.ssh/cluster\n")
+			w.writeConfig("Host master*\n IdentityFile ~/.ssh/cluster\n")
 		}, sitefile.SSH{User: me, Config: "config", Key: "id_rsa"}},
 		"an unrelated agent": {func(w workstation) {
 			w.writeKey("id_rsa", w.key)
@@ -148,20 +157,21 @@ func TestInitRecordsTheLoginThatWorks(t *testing.T) {
 		}, sitefile.SSH{User: me, Key: "id_rsa"}},
 		"a config for the nodes": {func(w workstation) {
 			w.writeKey("cluster", w.key)
-			w.write("config", "Host master* worker*\n User ubuntu\n IdentityFile ~/.ssh/cluster\n")
+			w.writeConfig("Host master* worker*\n User ubuntu\n IdentityFile ~/.ssh/cluster\n")
 		}, sitefile.SSH{User: "ubuntu", Config: "config"}},
 		"a config with two users": {func(w workstation) {
 			w.startAgent(w.key)
-			w.write("config", "Host master*\n User admin\nHost worker*\n User ubuntu\n")
+			w.writeConfig("Host master*\n User admin\nHost worker*\n User ubuntu\n")
 		}, sitefile.SSH{Config: "config", Agent: true}},
 		"a config for other hosts": {func(w workstation) {
 			w.startAgent(w.key)
-			w.write("config", "Host github.com\n User git\n")
+			w.writeConfig("Host github.com\n User git\n")
 		}, sitefile.SSH{User: me, Config: "config", Agent: true}},
-		"an unsupported config": {func(w workstation) {
-			w.startAgent(w.key)
-			w.write("config", "Match exec false\n User git\n")
-		}, sitefile.SSH{User: me, Agent: true}},
+		"a config for other hosts, and the second of two keys": {func(w workstation) {
+			w.writeKey("id_ed25519", w.otherKey)
+			w.writeKey("id_rsa", w.key)
+			w.writeConfig("Match exec false\n User git\n")
+		}, sitefile.SSH{User: me, Config: "config", Key: "id_rsa"}},
 		"host keys under hashed node names": {func(w workstation) {
 			w.startAgent(w.key)
 			var lines string
@@ -199,7 +209,7 @@ func TestInitTestsTheLoginWhileANodeIsDown(t *testing.T) {
 		name, ip, port := match[1], match[2], match[3]
 		config += "Host " + name + "\n HostName " + ip + "\n Port " + port + "\n"
 	}
-	w.write("config", config)
+	w.writeConfig(config)
 
 	w.run(exitOK, "init ssh master1 worker1")
 
@@ -226,24 +236,24 @@ func TestInitNamesTheRemedy(t *testing.T) {
 	}{
 		"an encrypted IdentityFile": {func(w workstation) {
 			w.writeEncryptedKey("cluster", w.key)
-			w.write("config", "IdentityFile ~/.ssh/cluster\n")
+			w.writeConfig("IdentityFile ~/.ssh/cluster\n")
 			w.startAgent()
 		}, exitOK, `ssh-add \S+/cluster`, "Config."},
 		"IdentityAgent": {func(w workstation) {
-			w.write("config", "IdentityAgent ~/agent\n")
-		}, exitOK, `(?s)SSH_AUTH_SOCK.*delete \S+site.yaml`, "Config."},
+			w.writeConfig("IdentityAgent /nonexistent/agent\n")
+		}, exitOK, `(?s)/nonexistent/agent.*delete \S+site.yaml`, "Config."},
 		"no Kubernetes": {func(w workstation) {
 			w.t.Setenv("KUBECONFIG", "")
 		}, exitOK, "cannot list the nodes", "--ssh-user"},
-		"ProxyCommand": {func(w workstation) {
-			w.writeKey("id_rsa", w.otherKey)
-			w.write("config", "ProxyCommand ssh -W %h:%p bastion\n")
-		}, exitRefused, "ProxyJump", "authorized_keys"},
-		"UserKnownHostsFile": {func(w workstation) {
+		"a proxy that fails": {func(w workstation) {
 			w.writeKey("id_rsa", w.key)
-			w.write("known_hosts", "")
-			w.write("config", "UserKnownHostsFile ~/.ssh/cluster_hosts\n")
-		}, exitOK, "--known-hosts", "Config."},
+			w.t.Setenv("SHELL", "/bin/sh")
+			w.writeConfig("ProxyCommand echo Run tsh login first. >&2\n")
+		}, exitOK, "Run tsh login first", "authorized_keys"},
+		"a setting that could revoke keys": {func(w workstation) {
+			w.writeKey("id_rsa", w.key)
+			w.writeConfig("KnownHostsCommand /bin/true\n")
+		}, exitRefused, "KnownHostsCommand", "Wrote"},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
@@ -254,6 +264,24 @@ func TestInitNamesTheRemedy(t *testing.T) {
 
 			require.Regexp(t, tt.want, output)
 			require.NotContains(t, output, tt.unwanted)
+		})
+	}
+}
+
+// A separate file is how people keep apart two environments with the same addresses.
+func TestInitTrustsOnlyTheHostKeysThatSSHTrusts(t *testing.T) {
+	for name, file := range map[string]string{"one file": "cluster_hosts", "a file for each node": "hosts_of_%n"} {
+		t.Run(name, func(t *testing.T) {
+			w := newWorkstation(t) // whose ~/.ssh/known_hosts has the keys
+			require.NoError(t, os.Remove(filepath.Join(filepath.Dir(w.SiteFile()), "known_hosts")))
+			w.writeKey("id_rsa", w.key)
+			w.writeConfig("UserKnownHostsFile " + filepath.Join(w.sshDir, file) + "\n")
+
+			w.run(exitOK, "init kubernetes")
+
+			report := w.run(exitFailed, "doctor")
+			w.run(exitOK, trustCommand.FindString(report))
+			w.run(exitOK, "doctor")
 		})
 	}
 }
@@ -271,7 +299,7 @@ func TestKeyCanBeAddedToTheAgentAfterInit(t *testing.T) {
 func TestInitNetbootRecordsALoginThatSurvivesAReinstallation(t *testing.T) {
 	w := newWorkstation(t)
 	w.startAgent(w.key)
-	w.write("config", "User ubuntu\n")
+	w.writeConfig("User ubuntu\n")
 
 	w.run(exitRefused, "init netboot --ssh-user ubuntu")
 	w.run(exitOK, "init netboot")
