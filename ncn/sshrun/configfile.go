@@ -35,7 +35,7 @@ func (r *Runner) applyConfigFile(ctx context.Context, p *peer, addressHasPort bo
 	case err != nil:
 		return err
 	case s.get("knownhostscommand") != "": // it could revoke a key
-		return errors.New("KnownHostsCommand is not supported; set it to none for the nodes")
+		return errors.New("KnownHostsCommand is not supported; set it to none for the nodes, which overrides /etc/ssh")
 	case s.get("proxycommand") != "" && s.get("proxyusefdpass") == "yes":
 		return errors.New("ProxyUseFdpass is not supported; use a ProxyCommand that relays its input and output")
 	}
@@ -61,7 +61,8 @@ func (r *Runner) lookUpPeer(ctx context.Context, p peer) (hostSettings, error) {
 	if err != nil {
 		return nil, err
 	}
-	if byName.get("proxycommand") != common.get("proxycommand") || r.hasHostName(ctx, p.name) {
+	hasOwnProxy := byName["proxycommand"] != nil && byName.get("proxycommand") != common.get("proxycommand")
+	if hasOwnProxy || r.hasHostName(ctx, p.name) {
 		return byName, nil
 	}
 
@@ -133,6 +134,7 @@ func (r *Runner) askSSH(ctx context.Context, stdin string, args ...string) (host
 		keyword, value, _ := strings.Cut(strings.TrimSpace(line), " ")
 		answer[keyword] = append(answer[keyword], value)
 	}
+	answer["host"] = args[len(args)-1:] // which OpenSSH 9.0 does not print
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.answers[question] = answer

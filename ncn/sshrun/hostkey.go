@@ -39,13 +39,12 @@ type hostKeyVerifier struct {
 // newHostKeyVerifier returns a verifier for one peer. It reads known_hosts each time, because other
 // programs change the file.
 func (r *Runner) newHostKeyVerifier(ctx context.Context, p peer, override keyOverride) (*hostKeyVerifier, error) {
-	v := &hostKeyVerifier{peer: p, keyOverride: override, cas: r.cfg.HostCAs, file: r.knownHostsFile(p)}
 	known, err := r.readKnownHosts(p)
 	if err != nil {
 		return nil, err
 	}
-	v.known = known
 
+	v := &hostKeyVerifier{peer: p, keyOverride: override, cas: r.cfg.HostCAs, file: r.knownHostsFile(p), known: known}
 	if len(v.pins) > 0 {
 		return v, nil
 	}
@@ -117,7 +116,7 @@ func (v *hostKeyVerifier) verifyHostKey(key ssh.PublicKey) error {
 	}
 
 	if len(v.pins) > 0 {
-		if slices.ContainsFunc(v.pins, func(pin ssh.PublicKey) bool { return sameKey(pin, key) }) {
+		if slices.ContainsFunc(v.pins, func(pin ssh.PublicKey) bool { return sameKey(pin, plain) }) {
 			return nil
 		}
 		return v.newDeniedError(key,
@@ -248,15 +247,10 @@ func (v *hostKeyVerifier) newDeniedError(key ssh.PublicKey, format string, args 
 		ssh.FingerprintSHA256(key), key.Type(), v.peer.dialAddress(), fmt.Errorf(format, args...))
 }
 
+// shortKeyType returns the name that ssh-keygen -t takes, such as "ecdsa".
 func shortKeyType(key ssh.PublicKey) string {
-	switch key.Type() {
-	case ssh.KeyAlgoED25519:
-		return "ed25519"
-	case ssh.KeyAlgoRSA:
-		return "rsa"
-	default:
-		return "ecdsa"
-	}
+	name, _, _ := strings.Cut(strings.TrimPrefix(key.Type(), "ssh-"), "-")
+	return name
 }
 
 func sameKey(a, b ssh.PublicKey) bool { return bytes.Equal(a.Marshal(), b.Marshal()) }
@@ -283,7 +277,7 @@ func parseHostKeys(p peer, lines []string) ([]ssh.PublicKey, error) {
 		if !isSingleKey {
 			return nil, p.errorf(lifecycle.Invalid, "host key %d is not a single key in authorized_keys format", i+1)
 		}
-		keys = append(keys, key)
+		keys = append(keys, unwrapCertificateKey(key))
 	}
 	return keys, nil
 }

@@ -113,8 +113,8 @@ func (j *jumpHost) dialTarget(ctx context.Context, address string) (net.Conn, er
 		return nil, lifecycle.Invalid.Errorf("jump host %s does not forward to %s: %w; see AllowTcpForwarding and "+
 			"PermitOpen in its sshd_config", j.node.Addr, address, err)
 	case kind == lifecycle.Unauthenticated:
-		return nil, lifecycle.Invalid.Errorf("jump host %s; if it needs a password, log in to it with a "+
-			"ControlMaster, and replace ProxyJump with `ProxyCommand ssh -W %%h:%%p HOST`", err.Error())
+		return nil, lifecycle.Invalid.Errorf("jump host %s; if it needs a password, log in to it with ControlMaster "+
+			"and ControlPersist, and replace ProxyJump with `ProxyCommand ssh -W %%h:%%p HOST`", err.Error())
 	case kind == lifecycle.Denied || kind == lifecycle.Invalid:
 		return nil, lifecycle.Invalid.Errorf("jump host %s", err.Error())
 	}

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"syscall"
+	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/output"
@@ -25,9 +26,9 @@ func (r *Runner) dialProxyCommand(p peer) (net.Conn, error) {
 	line := "exec " + p.settings.expandTokens(p.settings.get("proxycommand"))
 	proxy, stderr := newDetachedCommand(ctx, cmp.Or(os.Getenv("SHELL"), "/bin/sh"), "-c", line)
 	near, far := net.Pipe()
-	proxy.Stdout = far
+	stdout, stdoutErr := proxy.StdoutPipe()
 	stdin, err := proxy.StdinPipe()
-	if err == nil {
+	if err = cmp.Or(stdoutErr, err); err == nil {
 		err = proxy.Start()
 	}
 	if err != nil {
@@ -36,11 +37,12 @@ func (r *Runner) dialProxyCommand(p peer) (net.Conn, error) {
 	}
 
 	r.wg.Go(func() {
-		defer stop()
 		_, _ = io.Copy(stdin, far)
-		_ = stdin.Close()
+		_, _ = stdin.Close(), stdout.Close()
 	})
 	r.wg.Go(func() {
+		_, _ = io.Copy(far, stdout)
+		time.AfterFunc(gracePeriod, stop) // the proxy may still print why it has failed
 		_ = proxy.Wait()
 		_ = far.Close()
 	})

@@ -6,11 +6,13 @@ import (
 	"io"
 	"net"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -66,6 +68,30 @@ func TestProxyThatFailsShowsItsMessage(t *testing.T) {
 
 	require.ErrorIs(t, err, lifecycle.Unavailable)
 	require.ErrorContains(t, err, "The token has expired.")
+}
+
+func TestProxyThatClosesItsOutputHasEndedTheConnection(t *testing.T) {
+	config := writeSSHConfig(t, "IdentityFile ~/key\nProxyCommand sleep 600 >&-")
+	r := sshrun.New(sshrun.Config{ConfigFile: config, KnownHosts: knownHostsOf(t), Timeout: time.Hour})
+	defer r.Close()
+
+	_, err := r.Run(contextWithDeadline(t), lifecycle.Node{Name: "n1"}, newCommand("x"))
+
+	require.ErrorIs(t, err, lifecycle.Unavailable)
+}
+
+// OpenSSH 9.0 does not print the name that it was given.
+func TestProxyGetsTheNodesNameFromAnOlderSSH(t *testing.T) {
+	config := writeSSHConfig(t, "IdentityFile ~/key\nHostName other\nProxyCommand echo to-%n >&2")
+	program, err := exec.LookPath("ssh")
+	require.NoError(t, err)
+	older := writeFile(t, t.TempDir(), "ssh", "#!/bin/sh\n"+program+` "$@" | grep -v '^host '`)
+	require.NoError(t, os.Chmod(older, 0o700))
+	t.Setenv("PATH", filepath.Dir(older)+":"+os.Getenv("PATH"))
+
+	err = runOnce(t, sshrun.Config{ConfigFile: config, KnownHosts: knownHostsOf(t)}, lifecycle.Node{Name: "n1"})
+
+	require.ErrorContains(t, err, "to-n1")
 }
 
 func TestProxyThatHangsIsEnded(t *testing.T) {
