@@ -43,6 +43,8 @@ type loginOverrides struct{ User, Key, KnownHosts string }
 type sshSettings struct {
 	Config, User, Key, KnownHosts string
 	Sudo, Agent                   bool
+
+	hasDefaultKeys bool // the login may use all of ssh's default keys, instead of one at a time
 }
 
 // sshLogin holds the SSH settings that discoverLogin wrote, and the result of testing them.
@@ -72,7 +74,7 @@ func discoverLogin(ctx context.Context, path string, given loginOverrides) (sshL
 
 	// Start with the most likely settings.
 	l := sshLogin{sshSettings: sshSettings{Config: findSSHConfig(), User: cmp.Or(given.User, s.File.SSH.User)}}
-	users, err := l.chooseUserAndKnownHosts(nodes)
+	users, err := l.chooseUserAndKnownHosts(ctx, nodes)
 	if err != nil {
 		return sshLogin{}, err
 	}
@@ -102,6 +104,12 @@ func discoverLogin(ctx context.Context, path string, given loginOverrides) (sshL
 
 	if listErr == nil {
 		l.tryKeys(ctx, nodes, keys, users)
+	}
+	// A jump host and the nodes may accept different default keys.
+	isRefused := errors.Is(l.Err, lifecycle.Unauthenticated) || errors.Is(l.Err, lifecycle.Invalid)
+	if l.Node == "" && isRefused && isKeyOptional && l.Config != "" {
+		l.hasDefaultKeys = true
+		l.tryKeys(ctx, nodes, []string{""}, users)
 	}
 	if err := ctx.Err(); err != nil {
 		return sshLogin{}, err
@@ -151,7 +159,7 @@ func findSSHConfig() string {
 
 // chooseUserAndKnownHosts sets User and KnownHosts, each if it is the same for all nodes. It
 // returns the distinct users.
-func (l *sshLogin) chooseUserAndKnownHosts(nodes []lifecycle.Node) (users []string, err error) {
+func (l *sshLogin) chooseUserAndKnownHosts(ctx context.Context, nodes []lifecycle.Node) ([]string, error) {
 	account, err := user.Current()
 	if err != nil {
 		account = &user.User{Username: "root"}
@@ -163,8 +171,11 @@ func (l *sshLogin) chooseUserAndKnownHosts(nodes []lifecycle.Node) (users []stri
 
 	runner := l.newRunner()
 	defer func() { _ = runner.Close() }()
-	var files []string
+	var users, files []string
 	for _, n := range nodes {
+		if err := ctx.Err(); err != nil {
+			return nil, err
+		}
 		name, err := runner.LoginUser(n)
 		if err != nil {
 			return nil, err
@@ -273,12 +284,14 @@ func needsSudo(err error) bool {
 	return ok && slices.Contains(option.Options, "Config.Sudo")
 }
 
-// newRunner returns the runner that sitefile.Load creates for these settings, but without ssh's
-// default keys. Those are tried one by one, so that the site file can name the one that works.
+// newRunner returns the runner that sitefile.Load creates for these settings.
 func (s sshSettings) newRunner() *sshrun.Runner {
 	cfg := sshrun.Config{
-		User: s.User, Sudo: s.Sudo, Signers: []ssh.Signer{},
+		User: s.User, Sudo: s.Sudo,
 		ConfigFile: expandHome(s.Config), KeyFile: expandHome(s.Key), KnownHosts: expandHome(s.KnownHosts),
+	}
+	if !s.hasDefaultKeys { // so that the site file can name the one that works
+		cfg.Signers = []ssh.Signer{}
 	}
 	if s.Agent {
 		cfg.AgentSocket = os.Getenv("SSH_AUTH_SOCK")

@@ -68,7 +68,8 @@ func (w *workstation) startBastion(t *testing.T, lines ...string) *sshd {
 	w.env = append(w.env, "PASSWORD="+rand.Text())
 	w.mustRun(t, `perl -e 'print "root:", crypt($ENV{PASSWORD}, q($6$salt)), ":::::::\n"' >"$DIR/shadow"`)
 
-	s := newSSHD(t, append(lines, "AuthorizedKeysFile "+w.dir+"/key.pub")...)
+	settings := strings.Join(lines, "\n") + "\nAuthorizedKeysFile $DIR/key.pub"
+	s := newSSHD(t, strings.ReplaceAll(settings, "$DIR", w.dir))
 	s.wrapper = []string{
 		"unshare",
 		"--mount",
@@ -138,6 +139,11 @@ func sshSetups() map[string]sshSetup {
 		"Include":   {script: usual + "alias_node; mv config hosts; config 'Include host*'"},
 		"ProxyJump": {script: usual + "alias_bastion; alias_node 'ProxyJump bastion'", bastion: forwards},
 		"two jumps": {script: usual + "alias_bastion; alias_node 'ProxyJump bastion,bastion'", bastion: forwards},
+		"another default key for the bastion": {
+			script: usual + `alias_bastion; alias_node 'ProxyJump bastion'
+				new_key id_ecdsa -t ecdsa; cp id_ecdsa.pub "$DIR/bastion.pub"`,
+			bastion: []string{"AuthorizedKeysFile $DIR/bastion.pub"},
+		},
 		"certificate beside the key": {
 			script: `know_node; alias_node; new_key id_ed25519; ssh-keygen -s "$DIR/ca" -I me -n root id_ed25519.pub`,
 		},
@@ -232,6 +238,17 @@ func TestSSHDLogsInWhereSSHDoes(t *testing.T) {
 			}
 		})
 	}
+}
+
+// sudo -E keeps the caller's $HOME, whereas ssh uses the home directory of the account.
+func TestSSHDSiteWorksWithAnotherHome(t *testing.T) {
+	w := newWorkstation(t, buildCommand(t, "../../../cmd/ncnctl"))
+	w.mustRun(t, `know_node; alias_node; mv config /etc/ssh/ssh_config.d/site.conf
+		cd; ncnctl init ssh web1 --ssh-key "$DIR/key" --known-hosts ~/.ssh/known_hosts`)
+
+	hasLoggedIn, report := w.logsIn(t, "cd; HOME=$DIR ncnctl doctor")
+
+	require.True(t, hasLoggedIn, report)
 }
 
 func TestSSHDProxyThatFailsShowsItsMessage(t *testing.T) {
