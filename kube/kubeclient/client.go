@@ -33,6 +33,12 @@ import (
 // closed it. The caller then relists, which detects a dead server. Over HTTP/2, client-go also
 // pings connections that have been idle for 30 s.
 //
+// # Credentials
+//
+// A kubeconfig can use the same kinds of credentials as with kubectl. With "auth-provider: oidc",
+// the client saves refreshed tokens in the kubeconfig, and refreshes none if that file is
+// read-only. Timeout does not limit a refresh or a credential plugin.
+//
 // # Connections
 //
 // Over HTTP/2, all of a client's calls and watches share a few connections. Over HTTP/1.1, which

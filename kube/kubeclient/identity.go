@@ -11,6 +11,7 @@ import (
 
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
+	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 	"k8s.io/client-go/util/cert"
 
 	"github.com/ncnkit/lifecycle"
@@ -93,7 +94,18 @@ func (cfg Config) loadKubeconfig() (*rest.Config, Identity, error) {
 
 	overrides := &clientcmd.ConfigOverrides{}
 	config, err := clientcmd.NewNonInteractiveClientConfig(*file, id.Context, overrides, nil).ClientConfig()
-	return config, id, err
+	if err != nil {
+		return nil, id, err
+	}
+
+	if config.AuthProvider != nil {
+		context := cmp.Or(file.Contexts[id.Context], clientcmdapi.NewContext()) // unnamed entries need none
+		config.AuthConfigPersister = tokenSaver{kubeconfig: cfg.Kubeconfig, user: context.AuthInfo}
+		if !isWritable(cfg.Kubeconfig) {
+			delete(config.AuthProvider.Config, "refresh-token") // its successor would be lost
+		}
+	}
+	return config, id, nil
 }
 
 func readCAFingerprints(config *rest.Config) (fingerprints []string, err error) {
