@@ -94,6 +94,10 @@ func (a *app) openSite() (*sitefile.Site, error) {
 	}
 
 	path, err := a.findSiteFile()
+	if errors.Is(err, errForeignSite) {
+		retry := shellJoin(append([]string{"ncnctl", "--site", path}, a.args...))
+		return nil, &commandError{err: err, help: advice.NextRetry(retry, "if you trust that user")}
+	}
 	if err != nil {
 		return nil, a.siteErrorWithAdvice(path, err)
 	}
