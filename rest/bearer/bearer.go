@@ -43,8 +43,8 @@ type Config struct {
 // Verifier checks bearer tokens. A Verifier is safe for concurrent use.
 //
 // A Verifier refetches the issuer's keys when they are 5 minutes old or none of them matches a
-// token, but at most once every 10 seconds. While the issuer is unreachable, the cached keys remain
-// valid.
+// token, but at most once every 10 seconds. Requests wait for that fetch, for up to 5 seconds.
+// While the issuer is unreachable, the cached keys remain valid.
 type Verifier struct {
 	config Config
 	keys   keyCache

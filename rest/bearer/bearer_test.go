@@ -8,6 +8,7 @@ import (
 	"maps"
 	"net/http"
 	"net/http/httptest"
+	"os/exec"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -35,6 +36,7 @@ type object = map[string]any
 type issuer struct {
 	key     jose.JSONWebKey
 	isDown  bool
+	onFetch func() // may be nil
 	fetches atomic.Int64
 }
 
@@ -45,6 +47,9 @@ func newIssuer() *issuer {
 
 func (i *issuer) RoundTrip(*http.Request) (*http.Response, error) {
 	i.fetches.Add(1)
+	if i.onFetch != nil {
+		i.onFetch()
+	}
 	if i.isDown {
 		return nil, errors.New("connection refused")
 	}
@@ -210,5 +215,33 @@ func TestKeysFollowTheIssuer(t *testing.T) {
 		time.Sleep(minFetchInterval)
 		_, err = verifier.Authorize(request)
 		require.Equal(t, lifecycle.Unauthenticated, lifecycle.KindOf(err), "a withdrawn key is refused")
+	})
+}
+
+func TestIdleServerRefusesAWithdrawnKey(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		keycloak := newIssuer()
+		thief := &issuer{key: keycloak.key}
+		verifier := keycloak.newVerifier(bearer.Config{})
+		_, err := verifier.Authorize(thief.newRequest(t, nil))
+		require.NoError(t, err)
+		keycloak.key = newIssuer().key
+		time.Sleep(7 * 24 * time.Hour)
+
+		// The second request arrives during the first one's fetch. That fetch must take real time,
+		// because the fake clock stands still while a goroutine waits for a mutex.
+		first, second := thief.newRequest(t, nil), thief.newRequest(t, nil)
+		secondErr := make(chan error)
+		keycloak.onFetch = func() {
+			go func() {
+				_, err := verifier.Authorize(second)
+				secondErr <- err
+			}()
+			assert.NoError(t, exec.CommandContext(t.Context(), "sleep", "0.1").Run())
+		}
+		_, firstErr := verifier.Authorize(first)
+
+		assert.ErrorIs(t, firstErr, lifecycle.Unauthenticated)
+		assert.ErrorIs(t, <-secondErr, lifecycle.Unauthenticated)
 	})
 }

@@ -45,18 +45,12 @@ type keySet struct {
 
 // verifySignatureWithRefresh returns the token's payload if one of the issuer's keys signed it.
 func (c *keyCache) verifySignatureWithRefresh(ctx context.Context, token *jose.JSONWebSignature) ([]byte, error) {
-	// Only one request refreshes stale keys, so that the others do not have to wait for the issuer.
 	set := c.current.Load()
-	isStale := set != nil && time.Since(set.fetched) > maxKeyAge
-	if isStale && c.fetching.TryLock() {
-		c.refreshKeysUnlessRecent(ctx)
-		c.fetching.Unlock()
-	}
-	if payload, ok := c.current.Load().verifySignature(token); ok {
+	if payload, ok := set.verifySignature(token); ok && time.Since(set.fetched) <= maxKeyAge {
 		return payload, nil
 	}
 
-	// The issuer may have a new key.
+	// The issuer may have a new key, or may have withdrawn this one.
 	c.fetching.Lock()
 	c.refreshKeysUnlessRecent(ctx)
 	isUnreachable := c.lastErr != nil
