@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"net/url"
 	"os"
 	"path/filepath"
 
@@ -24,7 +25,7 @@ type config struct {
 	Listen string    `json:"listen"`
 	TLS    *tlsFiles `json:"tls,omitempty"`
 	// PlainHTTP allows listening on a non-loopback address without TLS, for use behind a gateway
-	// that terminates TLS.
+	// that terminates TLS. It also allows fetching the issuer's keys without TLS.
 	PlainHTTP  bool           `json:"plainHTTP,omitempty"`
 	BasePath   string         `json:"basePath,omitempty"` // the path prefix that a gateway strips
 	Tokens     tokenConfig    `json:"tokens"`
@@ -85,6 +86,8 @@ func (c config) validate() error {
 		{len(c.Tokens.Issuers) == 0, "tokens.issuers is missing"},
 		{c.Tokens.Audience == "", "tokens.audience is missing"},
 		{c.Tokens.Keys == "", "tokens.keys is missing"},
+		{isRemotePlainHTTP(c.Tokens.Keys) && !c.PlainHTTP,
+			"tokens.keys is unencrypted, so anyone on the network could forge tokens; use an https URL"},
 		{hasTLS && !hasKeyPair, "tls needs cert and key"},
 		{hasTLS && c.PlainHTTP, "set tls or plainHTTP, not both"},
 		{!hasTLS && !c.PlainHTTP && !isLoopback(c.Listen),
@@ -115,6 +118,11 @@ func (c config) checkBootPort(installer *sitefile.Installer) error {
 func isLoopback(address string) bool {
 	host, _, _ := net.SplitHostPort(address)
 	return host == "localhost" || net.ParseIP(host).IsLoopback()
+}
+
+func isRemotePlainHTTP(address string) bool {
+	u, err := url.Parse(address)
+	return err == nil && u.Scheme == "http" && !isLoopback(net.JoinHostPort(u.Hostname(), "0"))
 }
 
 func (t tokenConfig) newVerifier(log *slog.Logger) (*bearer.Verifier, error) {

@@ -83,6 +83,30 @@ func TestTokensLeaveTheMachineUnencryptedOnlyOnRequest(t *testing.T) {
 	}
 }
 
+func TestSigningKeysAreNotFetchedInPlainText(t *testing.T) {
+	tests := map[string]bool{
+		`keys: "https://login/keys"}`:                 true,
+		`keys: "http://127.0.0.1:8080/keys"}`:         true,
+		`keys: "http://[::1]/keys"}`:                  true,
+		`keys: "http://login/keys"}`:                  false,
+		`keys: "HTTP://localhost@login/keys"}`:        false,
+		`keys: "http://login/keys"}, plainHTTP: true`: true,
+	}
+	for text, isValid := range tests {
+		t.Run(text, func(t *testing.T) {
+			file := `{site: s, listen: "localhost:80", tokens: {issuers: [i], audience: a, ` + text + "}"
+
+			_, err := loadConfig(writeFile(t, t.TempDir(), "server.yaml", file))
+
+			if isValid {
+				require.NoError(t, err)
+			} else {
+				require.ErrorIs(t, err, lifecycle.Invalid)
+			}
+		})
+	}
+}
+
 func TestRenewedCertificateIsServed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
