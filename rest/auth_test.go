@@ -308,3 +308,24 @@ func FuzzRequest(f *testing.F) {
 		}
 	})
 }
+
+// A reader could otherwise take the ID that an administrator's next request is going to use.
+func TestReadScopeCannotChooseAJobID(t *testing.T) {
+	srv := newEmbeddedServer(t, fakes.Layout{Masters: 1, Workers: 2})
+	post := func(scope, path string) *httptest.ResponseRecorder {
+		r := httptest.NewRequest(http.MethodPost, "/lifecycle"+path, nil)
+		r.Header.Set("Authorization", "Bearer "+scope)
+		r.Header.Set("Prefer", "respond-async")
+		r.Header.Set("Idempotency-Key", "ticket-4711")
+		w := httptest.NewRecorder()
+		srv.handler.ServeHTTP(w, r)
+		return w
+	}
+
+	reader := post(rest.Read, "/ncn/ncn-w001/validate")
+	admin := post(rest.Admin, "/ncn/ncn-w002/backup")
+
+	require.Equal(t, http.StatusAccepted, reader.Code, "%s", reader.Body)
+	require.NotContains(t, reader.Header().Get("Location"), "ticket-4711")
+	require.Equal(t, "/lifecycle/operations/ticket-4711", admin.Header().Get("Location"), "%s", admin.Body)
+}

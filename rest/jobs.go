@@ -161,8 +161,10 @@ func (s *Server) dryRunJob(c *apiCall, spec ncn.Spec, labels map[string]string) 
 const idempotencyKey = "Idempotency-Key"
 
 // submitJob submits a job on behalf of the caller. An idempotency key becomes the job's ID.
+// The key of a caller with the read scope is ignored, because it could take an ID that an
+// administrator is going to use, and because a validation is safe to repeat.
 func (s *Server) submitJob(c *apiCall, spec job.Spec, opts ...job.Option) (string, error) {
-	if keys := c.Request.Header.Values(idempotencyKey); len(keys) > 0 {
+	if keys := c.Request.Header.Values(idempotencyKey); len(keys) > 0 && c.Caller.hasScope(Admin) {
 		id := strings.Trim(strings.Join(keys, ","), `"`)
 		spec = s.withServerValuesOfJob(c, spec, id)
 		opts = append(opts, job.WithID(id))

@@ -114,7 +114,8 @@ func openAPIParameters(r route) []object {
 	}
 
 	if r.Handler.submitsJob {
-		add("header", parameter{idempotencyKey, "The job ID to use, so that retries are safe.", stringSchema()})
+		const text = "The job ID to use, so that retries are safe. It is ignored without the admin scope."
+		add("header", parameter{idempotencyKey, text, stringSchema()})
 	}
 	if r.Handler.allowsAsync {
 		add("header", parameter{"Prefer", "Respond immediately with 202.", stringSchema("respond-async")})
