@@ -8,6 +8,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bootsrv/internal/redact"
+	"github.com/ncnkit/lifecycle/internal/safejson"
 )
 
 const scriptContentType = "text/x-shellscript; charset=utf-8"
@@ -84,7 +85,7 @@ func redactRepoConfig(text []byte) (data []byte, removed []string, err error) {
 
 	public, removed := redact.JSON(config, "")
 	var out bytes.Buffer
-	enc := json.NewEncoder(&out)
+	enc := json.NewEncoder(safejson.NewWriter(&out))
 	enc.SetEscapeHTML(false)
 	if err := enc.Encode(map[string]any{"success": true, "data": public}); err != nil {
 		return nil, nil, lifecycle.Precondition.Errorf("%s cannot be written as JSON: correct the file", repositoryFile)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/printable"
+	"github.com/ncnkit/lifecycle/internal/safejson"
 )
 
 const maxReasonBytes = 512 // bytes of a reason, for the client and the audit
@@ -134,7 +135,7 @@ func formatErrorBody(endpoint Endpoint, reason string) (media, text string) {
 			Success bool   `json:"success"`
 			Message string `json:"message"`
 		}{false, reason})
-		return "application/json", string(data) + "\n"
+		return "application/json", string(safejson.Escape(data)) + "\n"
 	}
 	return textContentType, reason + "\n"
 }

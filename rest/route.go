@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/safejson"
 	"github.com/ncnkit/lifecycle/job"
 )
 
@@ -159,7 +160,7 @@ func encodeReply(reply any) ([]byte, error) {
 	if err != nil {
 		return nil, lifecycle.Internal.Errorf("cannot encode the response as JSON: %w", err)
 	}
-	return append(text, '\n'), nil
+	return append(safejson.Escape(text), '\n'), nil
 }
 
 // writeJSON responds to a request that belongs to no contract.

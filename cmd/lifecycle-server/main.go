@@ -27,6 +27,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/cmd/internal/buildinfo"
+	"github.com/ncnkit/lifecycle/internal/safejson"
 	"github.com/ncnkit/lifecycle/power"
 	"github.com/ncnkit/lifecycle/rest"
 	"github.com/ncnkit/lifecycle/rest/metrics"
@@ -75,7 +76,7 @@ func runServer(ctx context.Context, path string, interrupts lifecycle.Interrupts
 		return lifecycle.Invalid.Errorf("%s: %w", path, err)
 	}
 
-	logs := slog.New(slog.NewJSONHandler(os.Stderr, nil))
+	logs := slog.New(slog.NewJSONHandler(safejson.NewWriter(os.Stderr), nil))
 	logSiteWarnings(loaded, logs)
 	tokens, err := cfg.Tokens.newVerifier(logs)
 	if err != nil {

@@ -28,6 +28,7 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv"
 	"github.com/ncnkit/lifecycle/bootsrv/passhash"
 	"github.com/ncnkit/lifecycle/bootsrv/s3content"
+	"github.com/ncnkit/lifecycle/internal/safejson"
 	"github.com/ncnkit/lifecycle/ncn/netboot"
 	"github.com/ncnkit/lifecycle/sitefile"
 )
@@ -215,7 +216,7 @@ func (c *bootServeCmd) Run(ctx context.Context, a *app) error {
 		}
 		defer file.Close()
 		cfg.Audit = func(f bootsrv.FetchRecord) {
-			if err := json.NewEncoder(file).Encode(f); err != nil {
+			if err := json.NewEncoder(safejson.NewWriter(file)).Encode(f); err != nil {
 				cfg.Log.Error("cannot write the audit log", "error", err)
 			}
 		}

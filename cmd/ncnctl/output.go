@@ -12,6 +12,8 @@ import (
 
 	"k8s.io/apimachinery/pkg/util/duration"
 	"sigs.k8s.io/yaml"
+
+	"github.com/ncnkit/lifecycle/internal/safejson"
 )
 
 // terminalFormatting matches colors, the request to clear a line, and carriage returns at the end
@@ -42,14 +44,18 @@ func replaceControls(s string) string {
 func (a *app) printInOutputFormat(data any, text func()) error {
 	switch a.Output {
 	case "yaml":
-		out, err := yaml.Marshal(data)
+		encoded, err := json.Marshal(data)
+		if err != nil {
+			return err
+		}
+		out, err := yaml.JSONToYAML(safejson.Escape(encoded)) // its parser rejects control characters
 		if err != nil {
 			return err
 		}
 		_, err = a.stdout.Write(out)
 		return err
 	case "json":
-		enc := json.NewEncoder(a.stdout)
+		enc := json.NewEncoder(safejson.NewWriter(a.stdout))
 		enc.SetIndent("", "  ")
 		enc.SetEscapeHTML(false)
 		return enc.Encode(data)
