@@ -95,6 +95,19 @@ func lstatFile(m *fakes.Machine, name string) (fs.FileInfo, error) {
 	return statFile(m, name) // also knows devices and kernel files
 }
 
+// followLinks returns the path that the symbolic links at the end of an absolute path lead to.
+func (sh *shell) followLinks(name string) string {
+	const maxLinks = 40 // as in path_resolution(7)
+	for range maxLinks {
+		f, _ := sh.system.Lstat(name) // the caller reports a missing file
+		if f.Mode&fs.ModeSymlink == 0 {
+			break
+		}
+		name = resolvePath(path.Dir(name), f.Link)
+	}
+	return name
+}
+
 func isDir(m *fakes.Machine, name string) bool {
 	info, err := statFile(m, name)
 	return err == nil && info.IsDir()

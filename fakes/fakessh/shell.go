@@ -181,7 +181,12 @@ func (sh *shell) sandboxBuiltinCommand(ctx context.Context, args []string) ([]st
 	}
 
 	switch name := args[0]; name {
-	case ":", "break", "cd", "continue", "echo", "exec", "exit", "false", "getopts", "printf",
+	case "cd":
+		if len(args) == 3 && args[1] == "-P" { // the interpreter's cd has no options
+			return []string{name, sh.followLinks(resolvePath(hc.Dir, args[2]))}, nil
+		}
+		return args, nil
+	case ":", "break", "continue", "echo", "exec", "exit", "false", "getopts", "printf",
 		"read", "readonly", "return", "set", "shift", "true", "unset", "wait":
 		return args, nil
 	case "[", "test":

@@ -60,6 +60,7 @@ func TestSandboxIsolatesTheHost(t *testing.T) {
 		"source bash":       {script: "source " + canary, status: 127},
 		"cd":                {script: "cd " + outside + " || cd /root && pwd", stdout: "/root\n"},
 		"cd dots":           {script: "cd /root/../../../etc && pwd && cat hostname", stdout: "/etc\nncn-w001\n"},
+		"cd -P":             {script: "cd -P ./root && echo $PWD", stdout: "/root\n"},
 		"pwd -P":            {script: "pwd -P", status: 64},
 		"glob":              {script: "echo " + outside + "/*", stdout: outside + "/*\n"},
 		"glob in the fake":  {script: "echo /etc/h*", stdout: "/etc/hostname\n"},

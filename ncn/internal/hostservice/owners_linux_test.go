@@ -163,3 +163,24 @@ func TestFixOwnersAfterARebootThatFollowsTheRestore(t *testing.T) {
 
 	require.Equal(t, "102 102", s.shell("stat -c %u lib/data lib/data/table"))
 }
+
+// The service's account owns the parent of its directory, as with /var/lib/postgresql/15/main.
+func TestFixOwnersFollowsOnlyTheLinksOfRoot(t *testing.T) {
+	tests := map[string]struct{ link, want string }{
+		"a user's link":             {"ln -s ../other/data lib; chown -h 102 lib/data", "101 101"},
+		"a user's link in a parent": {"rmdir lib; ln -s other lib; chown -h 102 lib", "101 101"},
+		"root's link":               {"ln -s ../other/data lib", "102 102"},
+	}
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			s := installSystem(t, 102)
+			s.stop()
+			s.shell("put 102 lib; put 101 other/data other/data/table; " + tt.link)
+
+			err := s.fixOwners()
+
+			require.Equal(t, tt.want, s.shell("stat -c %u other/data other/data/table"))
+			require.Equal(t, tt.want == "101 101", err != nil, "error: %v", err)
+		})
+	}
+}

@@ -11,12 +11,44 @@ set -eu
 LC_ALL=C # names are bytes, in any encoding
 export LC_ALL
 umask 077
+# A user who can write to a directory can replace a subdirectory with a symbolic link at any time. So each step changes
+# to its directory first, and then uses only relative names.
+refuse_link() {
+  printf '%s is a symbolic link that a restore does not follow; %s, and restore again\n' "$1" "$2" >&2
+  exit 65
+}
+belongs_to_root() {
+  case $(stat -c %f:%u:%g "$1") in *:0:*) return 0 ;; esac
+  return 1
+}
+descend() { # changes to a subdirectory that is not a link
+  expected=${PWD%/}/$1
+  [ -L "$1" ] || cd -P "./$1"
+  [ "$PWD" = "$expected" ] || [ "$1" = . ] || refuse_link "$expected" 'check who has created it'
+}
+enter() { # changes to an absolute path, and follows only the links of root
+  cd /
+  rest=$1/
+  while [ -n "$rest" ]; do
+    part=${rest%%/*} rest=${rest#*/}
+    if [ -z "$part" ]; then
+      continue
+    elif [ ! -L "$part" ]; then
+      descend "$part"
+    elif belongs_to_root "./$part"; then
+      cd -P "./$part"
+    else
+      refuse_link "${PWD%/}/$part" 'remove it or give it to root with chown -h'
+    fi
+  done
+}
 IFS= read -r name
 IFS= read -r count
 while [ "$count" -gt 0 ]; do
   IFS= read -r dir
   count=$((count - 1))
-  for left in "/$dir"/.lifecycle-restore-*; do
+  enter "/$dir"
+  for left in .lifecycle-restore-*; do
     [ ! -e "$left" ] || rm -rf "$left"
   done
 done
@@ -25,7 +57,8 @@ list=
 while [ "$count" -gt 0 ]; do
   IFS= read -r dir
   count=$((count - 1))
-  mkdir "/$dir/$name"
+  enter "/$dir"
+  mkdir "$name"
   list=${list:-/$dir/$name/$name}
   printf '%s\n' "/$dir/$name" >>"$list.dirs"
 done
@@ -50,16 +83,24 @@ if [ ! -e "$list" ]; then
 fi
 all sync -f # without -f, sync would wait for every file system, including those on dead servers
 while IFS= read -r step && IFS= read -r path; do
+  [ "$step" != label ] || continue
+  enter "${path%/*}"
+  file=${path##*/}
   case $step in
   move)
-    from=${path%/*}/$name/${path##*/}
-    [ ! "$from" -ef "$path" ] || rm -f "$path" # mv refuses to replace a file with a link to it
-    mv -f "$from" "${path%/*}/"
+    [ ! "$name/$file" -ef "./$file" ] || rm -f "./$file" # mv refuses to replace a file with a link to it
+    mv -f "$name/$file" ./
     ;;
-  aside*) rmdir "$path" 2>/dev/null || mv "$path" "${path%/*}/${step#* }" ;;
-  remove) rm -f "$path" ;;
-  mode*) chmod "${step#* }" "$path" ;;
-  owner*) chown "${step#* }" "$path" ;;
+  aside*) rmdir "./$file" 2>/dev/null || mv "./$file" "./${step#* }" ;;
+  remove) rm -f "./$file" ;;
+  mode*)
+    descend "$file"
+    chmod "${step#* }" .
+    ;;
+  owner*)
+    descend "$file"
+    chown "${step#* }" .
+    ;;
   esac
 done <"$list"
 paths_of() {

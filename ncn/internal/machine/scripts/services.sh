@@ -226,12 +226,25 @@ list_others() {
   mv "$others.new" "$others"
 }
 
+# The service's account may own a parent of its directory, and could lead the change to another user's files.
+refuse_links_of_users() {
+  part=$1
+  while [ -n "$part" ]; do
+    if [ -L "$part" ] && [ "$(stat -c %u "$part")" != 0 ]; then
+      printf '%s is a symbolic link of a user; if you trust it, give it to root with chown -h\n' "$part" >&2
+      exit 65
+    fi
+    part=${part%/*}
+  done
+}
+
 # renumber COMMAND TEST OLD NEW PATH... The files from list_others get the old ID. The directory changes last, so that
 # an interrupted change is repeated.
 renumber() {
   change=$1 test=$2 old=$3 new=$4 others=$owners/$unit,$1
   shift 4
   if needs_renumbering "$old" "$new"; then
+    refuse_links_of_users "$dir"
     for path in "$@" "$dir/"; do
       [ ! -e "$path" ] || find "$path" -depth "$test" "$old" ! -samefile "$dir/" -exec "$change" -h "$new" {} +
     done

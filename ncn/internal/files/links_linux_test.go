@@ -1,0 +1,139 @@
+package files
+
+import (
+	"archive/tar"
+	"context"
+	"io"
+	"os"
+	"os/exec"
+	"path"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/backup/dirstore"
+	"github.com/ncnkit/lifecycle/internal/test/level"
+	"github.com/ncnkit/lifecycle/ncn/internal/machine"
+)
+
+// shell runs a script in the tree, in which "link TARGET NAME" replaces NAME with a user's link.
+func (tr tree) shell(t *testing.T, script string) string {
+	const link = `link() { mv "$2" "$2.old"; ln -s "$1" "$2"; chown -h 65534 "$2"; }; `
+	cmd := exec.CommandContext(t.Context(), "sh", "-ec", link+script)
+	cmd.Dir = tr.dir
+	out, err := cmd.CombinedOutput()
+	require.NoError(t, err, "%s", out)
+	return string(out)
+}
+
+// backUpDataOfAUser saves home/data, which belongs to a user. The directory etc is root's.
+func backUpDataOfAUser(t *testing.T, box toolbox) *restoreFixture {
+	if os.Geteuid() != 0 {
+		t.Skip("SKIPPED a restore in a real shell: the scripts need root")
+	}
+	dir, err := os.MkdirTemp("/dev/shm", "lifecycle-") // in memory: the script waits until all is on the disk
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, os.RemoveAll(dir)) })
+	tr := tree{dir}
+	tr.shell(t, `mkdir -p home/data/cache/deep etc/deep etc/data; touch home/data/file etc/shadow
+		chmod 777 home/data/cache home/data/cache/deep; chown -R 65534:65534 home; chmod -R go= etc`)
+
+	r := &restoreFixture{tree: tree{tr.pathOf("home/data")}, box: box}
+	r.backup = Backup{
+		Machine: machine.Machine{Node: lifecycle.Node{Name: "n1"}, Exec: r.newRunner()},
+		Store:   dirstore.New(dirstore.Config{Dir: t.TempDir()}), Prefix: backup.Prefix("n1", time.Now(), "run-1"),
+	}
+	r.backUp(t)
+	r.tree = tr
+	return r
+}
+
+// meddlingRunner calls meddle before a restore's script starts or, if isLate is set, while the
+// script is unpacking the archive.
+type meddlingRunner struct {
+	lifecycle.Runner
+	meddle func()
+	isLate bool
+}
+
+func (r meddlingRunner) Run(ctx context.Context, node lifecycle.Node, c lifecycle.Command) (lifecycle.Result, error) {
+	switch {
+	case c.Name != "ncn.restore":
+	case r.isLate:
+		// This member is larger than a pipe's buffer, so tar is running once it has been sent.
+		c.Stdin = io.MultiReader(strings.NewReader(largeTarMember(c.Args)), readHook(r.meddle), c.Stdin)
+	default:
+		r.meddle()
+	}
+	return r.Runner.Run(ctx, node, c)
+}
+
+// largeTarMember returns a file for the last staging directory in the arguments of restore.sh.
+func largeTarMember(args []string) string {
+	const size = 1 << 20
+	var member strings.Builder
+	name := path.Join(args[len(args)-1], args[0], "padding")
+	_ = tar.NewWriter(&member).WriteHeader(&tar.Header{Name: name, Size: size, Format: tar.FormatGNU})
+	return member.String() + strings.Repeat("x", size)
+}
+
+// readHook is an empty reader that calls a function.
+type readHook func()
+
+func (h readHook) Read([]byte) (int, error) {
+	h()
+	return 0, io.EOF
+}
+
+// A user who owns a saved directory replaces a part of it with a link after the restore has looked.
+func TestRestoreDoesNotFollowTheLinkOfAUser(t *testing.T) {
+	const (
+		changeMode  = "chmod 700 home/data/cache"
+		changeOwner = "chown 7 home/data/cache"
+		listEtc     = "find etc -name '.lifecycle-restore-*' -prune -o -printf '%p %m %U %G\n' | sort"
+	)
+	tests := map[string]struct{ damage, attack string }{
+		"mode of a file":       {changeMode, "link ../../etc/shadow home/data/cache"},
+		"owner of a file":      {changeOwner, "link ../../etc/shadow home/data/cache"},
+		"mode of a directory":  {changeMode, "link ../../etc home/data/cache"},
+		"owner of a directory": {changeOwner, "link ../../etc home/data/cache"},
+		"link in a parent":     {changeMode + "/deep", "link ../../etc home/data/cache"},
+		"link above the path":  {"chmod 700 home/data", "link etc home"},
+	}
+	for _, box := range listToolboxes(t) {
+		for name, tt := range level.SampleNamed(t, tests, "mode of a file", "link in a parent") {
+			for when, isLate := range map[string]bool{"before the transfer": false, "during the transfer": true} {
+				t.Run(box.name+"/"+name+"/"+when, func(t *testing.T) {
+					r := backUpDataOfAUser(t, box)
+					r.shell(t, tt.damage)
+					before := r.shell(t, listEtc)
+					attack := func() { r.shell(t, tt.attack) }
+
+					err := r.runRestore(t.Context(), meddlingRunner{r.newRunner(), attack, isLate})
+
+					require.Equal(t, before, r.shell(t, listEtc))
+					require.Error(t, err)
+				})
+			}
+		}
+	}
+}
+
+// Administrators move directories such as /home to another disk, and leave a link.
+func TestRestoreFollowsTheLinkOfRootAboveASavedPath(t *testing.T) {
+	for _, box := range listToolboxes(t) {
+		t.Run(box.name, func(t *testing.T) {
+			r := backUpDataOfAUser(t, box)
+			r.shell(t, "mv home disk; ln -s disk home; rm disk/data/file; chmod 700 disk/data/cache")
+
+			require.NoError(t, r.runRestore(t.Context(), r.newRunner()))
+
+			require.FileExists(t, r.pathOf("disk/data/file"))
+			require.Equal(t, "777\n", r.shell(t, "stat -c %a disk/data/cache"))
+		})
+	}
+}
