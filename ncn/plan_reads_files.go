@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn/internal/hostservice"
 	"github.com/ncnkit/lifecycle/ncn/internal/unsaved"
 	"github.com/ncnkit/lifecycle/ncn/internal/volume"
 )
@@ -44,6 +45,32 @@ func (p *planner) readHostDatabases(ctx context.Context) (err error) {
 	p.facts.WasUnfinished = p.files.IsRebuildUnfinished()
 	p.facts.Databases, err = p.target().readHostDatabases(ctx)
 	return err
+}
+
+// dropUndeclaredUnitsIfNoFiles keeps a compromised system from choosing the units that its
+// successor starts or must run. It also applies to the later operations of such a rebuild.
+func (p *planner) dropUndeclaredUnitsIfNoFiles(ctx context.Context) (err error) {
+	f := &p.facts
+	if len(hostservice.ListRunning(f.Databases)) == 0 {
+		return nil
+	}
+
+	// Only the node's mark records the choice of a separate restore.
+	id := p.inspected
+	if p.spec.Op == OpPostRebuildKube { // It does not inspect the node for any other purpose.
+		id, err = p.target().machine.Inspect(ctx)
+		if err != nil {
+			return err
+		}
+	}
+
+	hadNoFiles := p.files.Source == NoFiles || id.Mark.Source == NoFiles
+	continuesWithoutFiles := f.WasUnfinished && hadNoFiles
+	if f.Source == NoFiles || continuesWithoutFiles {
+		f.Databases = hostservice.WithDeclaredUnitsOnly(f.Databases)
+		f.Record.Databases = hostservice.WithDeclaredUnitsOnly(f.Record.Databases)
+	}
+	return nil
 }
 
 // readBackupState stores where the node's files are.
