@@ -46,6 +46,10 @@ type Site struct {
 	// commands of package cmdinstall. Its input and errors are those of [lifecycle.Runner]. Package
 	// fakes sets it, so that a test starts no process. Default: a process on this machine.
 	ControllerExec func(context.Context, lifecycle.Command) (lifecycle.Result, error)
+	// ControllerScriptEnv lists variables, as KEY=VALUE, for each [Script] and [Check] that runs on
+	// the [Controller]. Maintenance plug-ins, installer commands and ControllerExec do not get
+	// them. The system's directories are appended to PATH. Default: only a PATH with those.
+	ControllerScriptEnv []string
 
 	// BackupStoreID is the ID that Backups must have: see [Site.InitBackupStore]. Set it if there
 	// are several controllers, or to switch stores. Default: the store last used in Journal, or any

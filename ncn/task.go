@@ -139,8 +139,10 @@ func (t Task) runnerOn(on string) script.Runner {
 	switch {
 	case on != Controller:
 		return t.hostOn(on).Exec
-	case t.site == nil || t.site.ControllerExec == nil:
-		return script.RunLocally
+	case t.site == nil:
+		return script.NewLocalRunner()
+	case t.site.ControllerExec == nil:
+		return script.NewLocalRunner(t.site.ControllerScriptEnv...)
 	}
 	return process.Runner(t.site.ControllerExec).Run
 }

@@ -15,6 +15,9 @@ import (
 	"github.com/ncnkit/lifecycle/internal/output"
 )
 
+// SystemPath is a program's PATH, unless the caller sets another.
+const SystemPath = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+
 // Run runs a program to completion, with no environment but PATH and env. name names the program in
 // errors. The program is killed when ctx ends, when this process dies, and when the run of ctx
 // loses its lease, because another controller may then run the program again.
@@ -40,7 +43,7 @@ func Run(ctx context.Context, name string, command []string, input []byte, env .
 func runOnce(ctx context.Context, name string, command []string, input []byte, env []string) (lifecycle.Result, error) {
 	stdout, stderr := output.NewBuffer(output.MaxResult), new(output.Tail)
 	cmd := exec.CommandContext(ctx, command[0], command[1:]...)
-	cmd.Env = append([]string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"}, env...)
+	cmd.Env = append([]string{"PATH=" + SystemPath}, env...)
 	cmd.Stdin = bytes.NewReader(input)
 	cmd.Stdout, cmd.Stderr = stdout, stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // the program's children end with it

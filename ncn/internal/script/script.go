@@ -22,10 +22,20 @@ const readNode = "IFS= read -r NODE\nexport NODE\n"
 // Runner runs a command on one machine.
 type Runner func(context.Context, lifecycle.Command) (lifecycle.Result, error)
 
-// RunLocally is a [Runner] that runs commands on the controller.
-func RunLocally(ctx context.Context, cmd lifecycle.Command) (lifecycle.Result, error) {
-	input := strings.Join(cmd.Args, "\n") + "\n"
-	return process.Run(ctx, cmd.Name, []string{"/bin/sh", "-c", cmd.Script}, []byte(input))
+// NewLocalRunner returns a [Runner] that runs commands on the controller, with the variables in
+// env. It appends the system's directories to PATH, because an ordinary user's lacks some of them.
+func NewLocalRunner(env ...string) Runner {
+	env = slices.Clone(env)
+	for i, variable := range env {
+		if strings.HasPrefix(variable, "PATH=") {
+			env[i] += ":" + process.SystemPath
+		}
+	}
+
+	return func(ctx context.Context, cmd lifecycle.Command) (lifecycle.Result, error) {
+		input := strings.Join(cmd.Args, "\n") + "\n"
+		return process.Run(ctx, cmd.Name, []string{"/bin/sh", "-c", cmd.Script}, []byte(input), env...)
+	}
 }
 
 // Script is the work of one action.
