@@ -11,6 +11,7 @@ import (
 	"sync"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/sharedir"
 	"github.com/ncnkit/lifecycle/journal/internal/contract"
 )
 
@@ -47,13 +48,17 @@ import (
 // The directory must be on a local file system, because flock and fsync are unreliable on network
 // file systems such as NFS. Records, Find, Owner, Signals and Wait write nothing, and work on a
 // read-only directory.
-// Files have mode 0600, directories 0700.
+//
+// Files have mode 0600 and directories 0700, so only the owner of the directory may write; even
+// root is refused. To share the journal with a group, give its directory mode 2770 before the first
+// use. Files then have mode 0660, and every member but root may write. A directory of root that
+// others may write to, such as a container's volume, accepts them all.
 //
 // In addition to the errors that [Journal] documents, a Dir returns:
 //
 //   - [lifecycle.Invalid] for a name that is not a valid file name, an empty path, or a run that
 //     belongs to another target
-//   - [lifecycle.Denied] if the file system denies access
+//   - [lifecycle.Denied] if the file system denies access, or this account may not write
 //   - [lifecycle.Unavailable] if the file system fails or is full, and nothing was written
 //   - [lifecycle.Unknown] if the record may or may not have been written
 //   - [lifecycle.Internal] for corrupt data
@@ -73,7 +78,18 @@ var _ Journal = (*Dir)(nil)
 
 // NewDir returns the journal in the directory path, and does no I/O. The first write creates
 // missing directories. With an empty path, every call returns [lifecycle.Invalid].
-func NewDir(path string) *Dir { return &Dir{path: path, fs: osFS{}} }
+func NewDir(path string) *Dir { return &Dir{path: path, fs: osFS{root: path}} }
+
+// FileMode returns the mode for a file that the caller adds to the directory: 0660 if a group
+// shares the journal, and otherwise 0600. The error is [lifecycle.Denied] if this account must not
+// write there. FileMode changes nothing.
+func (d *Dir) FileMode() (fs.FileMode, error) {
+	if err := d.checkPathIsSet(); err != nil {
+		return 0, err
+	}
+	access, err := sharedir.Check(d.path)
+	return access.FileMode(), err
+}
 
 // Append implements [Journal]. If the disk is full, Append removes the partial record,
 // and the error is [lifecycle.Unavailable]. If the removal or fsync fails, the error is

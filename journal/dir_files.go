@@ -13,6 +13,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/clock"
+	"github.com/ncnkit/lifecycle/internal/sharedir"
 )
 
 func (d *Dir) runFilePath(run string) string { return filepath.Join(d.path, "runs", run+".jsonl") }
@@ -137,6 +138,9 @@ func (d *Dir) wrapIOError(outcome string, err error) error {
 	case errors.As(err, &known):
 		return err
 	case errors.Is(err, fs.ErrPermission):
+		if _, refusal := sharedir.Check(d.path); refusal != nil { // names the right account
+			return refusal
+		}
 		return lifecycle.Denied.Errorf("%s: check the owner and mode of %s: %w", outcome, d.path, err)
 	case isDiskFull(err) || errors.Is(err, io.ErrShortWrite):
 		return lifecycle.Unavailable.Errorf("%s: free space in %s and resume: %w", outcome, d.path, err)

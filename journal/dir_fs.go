@@ -5,17 +5,18 @@ import (
 	"errors"
 	"io"
 	"os"
+
+	"github.com/ncnkit/lifecycle/internal/sharedir"
 )
 
 // fileSystem is the file system of a [Dir], an interface so that tests can simulate full and
 // failing disks.
 type fileSystem interface {
-	// Open opens a file, created with mode 0600, or a directory for Sync.
+	// Open opens a file, or a directory for Sync.
 	Open(name string, flag int) (file, error)
 	// OpenLocked is like Open, and takes an exclusive lock that lasts until Close or the end of the
 	// process. It returns errFileLocked if the lock is already taken.
 	OpenLocked(name string, flag int) (file, error)
-	// Mkdir makes a directory with mode 0700.
 	Mkdir(name string) error
 	Rename(from, to string) error
 	Remove(name string) error
@@ -36,19 +37,32 @@ type file interface {
 
 var errFileLocked = errors.New("another process holds the lock")
 
-type osFS struct{}
+// osFS creates files and directories by the rules of package sharedir for the directory root. Every
+// change to a journal begins with Mkdir or OpenLocked, so the wrong account changes nothing.
+type osFS struct{ root string }
 
-func (osFS) Open(name string, flag int) (file, error) {
-	f, err := os.OpenFile(name, flag, 0o600)
+func (o osFS) openFile(name string, flag int) (*os.File, error) {
+	if flag&os.O_CREATE == 0 {
+		return os.OpenFile(name, flag, 0)
+	}
+	access, err := sharedir.Check(o.root)
+	if err != nil {
+		return nil, err
+	}
+	return access.OpenFile(name, flag)
+}
+
+func (o osFS) Open(name string, flag int) (file, error) {
+	f, err := o.openFile(name, flag)
 	if err != nil {
 		return nil, err
 	}
 	return osFile{f}, nil
 }
 
-func (osFS) OpenLocked(name string, flag int) (file, error) {
+func (o osFS) OpenLocked(name string, flag int) (file, error) {
 	for range 3 {
-		f, err := os.OpenFile(name, flag|os.O_CREATE, 0o600)
+		f, err := o.openFile(name, flag|os.O_CREATE)
 		if err != nil {
 			return nil, err
 		}
@@ -65,7 +79,13 @@ func (osFS) OpenLocked(name string, flag int) (file, error) {
 	return nil, errFileLocked
 }
 
-func (osFS) Mkdir(name string) error { return os.Mkdir(name, 0o700) }
+func (o osFS) Mkdir(name string) error {
+	access, err := sharedir.Check(o.root)
+	if err != nil {
+		return err
+	}
+	return access.Mkdir(name)
+}
 
 func (osFS) Rename(from, to string) error { return os.Rename(from, to) }
 

@@ -152,7 +152,12 @@ func (f *File) prepareStatePath(file string) (string, error) {
 		}
 		dir = filepath.Join(cache, "ncnctl")
 	}
-	return filepath.Join(dir, file), os.MkdirAll(dir, 0o700)
+
+	path := filepath.Join(dir, file)
+	if _, err := journal.NewDir(dir).FileMode(); err != nil {
+		return path, err
+	}
+	return path, os.MkdirAll(dir, 0o700)
 }
 
 func (n notificationState) save(path string) error {
@@ -160,7 +165,11 @@ func (n notificationState) save(path string) error {
 	if err != nil {
 		return err
 	}
-	return replaceFile(path, text, 0o600)
+	mode, err := journal.NewDir(filepath.Dir(path)).FileMode()
+	if err != nil {
+		return err
+	}
+	return replaceFile(path, text, mode)
 }
 
 // replaceFile replaces a file atomically, so that a reader never sees partial content.

@@ -288,3 +288,23 @@ func TestShortenedNotificationNamesTheBudgetThatBlocksTheDrain(t *testing.T) {
 		require.Contains(t, message, "PodDisruptionBudget services/never")
 	})
 }
+
+func TestTimerAsRootReportsWithoutWritingToAnotherAccountsJournal(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("needs root")
+	}
+	for name, journal := range map[string]string{"existing": "alice", "missing": "alice/journal"} {
+		t.Run(name, func(t *testing.T) {
+			withReportedTimer(t, func(t *testing.T, timer *reportedTimer) {
+				require.NoError(t, os.Mkdir("alice", 0o700))
+				require.NoError(t, os.Chown("alice", 1234, 1234))
+				timer.site.File.Journal = journal
+
+				timer.site.ReportTimer(t.Context(), sitefile.TimerCall{Name: "nightly", Err: lifecycle.Denied})
+
+				require.FileExists(t, "notifications")
+				require.NoError(t, os.Remove("alice"), "the directory is still empty")
+			})
+		})
+	}
+}

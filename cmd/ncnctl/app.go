@@ -7,6 +7,8 @@ import (
 	"io"
 	"os"
 	"os/user"
+	"path/filepath"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -121,7 +123,7 @@ func (a *app) openSite() (*sitefile.Site, error) {
 // siteErrorWithAdvice adds advice for a site file that is unreadable, missing or invalid.
 func (a *app) siteErrorWithAdvice(path string, err error) error {
 	if pathErr, ok := errors.AsType[*os.PathError](err); ok && pathErr.Path == path && os.IsPermission(pathErr) {
-		help := advice.Next("sudo " + a.formatOriginalCommand())
+		help := advice.Next("sudo -u " + findOwner(path) + " " + a.formatOriginalCommand())
 		help.Hints = []string{"To use a site file of your own, pass --site FILE."}
 		return &commandError{err: err, help: help}
 	}
@@ -135,6 +137,21 @@ func (a *app) siteErrorWithAdvice(path string, err error) error {
 	}
 
 	return &commandError{err: err, help: advice.NextRetry(a.formatOriginalCommand(), "after correcting the file")}
+}
+
+// findOwner returns the owner of a file as an argument for sudo -u. If a directory hides the file,
+// it returns the owner of that directory.
+func findOwner(path string) string {
+	var stat syscall.Stat_t
+	for syscall.Stat(path, &stat) != nil && path != filepath.Dir(path) {
+		path = filepath.Dir(path)
+	}
+
+	uid := strconv.Itoa(int(stat.Uid))
+	if owner, err := user.LookupId(uid); err == nil {
+		return owner.Username
+	}
+	return "'#" + uid + "'"
 }
 
 func (a *app) closeSite() {

@@ -66,6 +66,9 @@ func (c *doctorCmd) listServiceChecks(s *sitefile.Site, nodes []lifecycle.Node) 
 	})
 
 	add(n.Backups != nil, "backups", "backups, s3, backupStoreID, secrets", func(ctx context.Context) error {
+		if err := checkStoreAccount(s); err != nil {
+			return err
+		}
 		return checkBackupStore(ctx, n, c.Write)
 	})
 	add(s.File.Installer != nil && s.File.Installer.Netboot != nil, "netboot", "installer.netboot",
@@ -75,6 +78,9 @@ func (c *doctorCmd) listServiceChecks(s *sitefile.Site, nodes []lifecycle.Node) 
 	})
 
 	add(true, "journal", "journal, journalEtcd", func(ctx context.Context) error {
+		if err := checkJournalAccount(s); err != nil {
+			return err
+		}
 		return discardValue(s.Journal.Find(ctx, journal.Query{Open: true}))
 	})
 	shared, isEtcd := s.Journal.(*etcdjournal.Journal)
@@ -89,6 +95,14 @@ func (c *doctorCmd) listServiceChecks(s *sitefile.Site, nodes []lifecycle.Node) 
 		return nil
 	})
 	return checks
+}
+
+// checkJournalAccount returns an error if this account must not write to the journal's directory.
+func checkJournalAccount(s *sitefile.Site) error {
+	if s.File.Journal == "" { // the journal is in etcd
+		return nil
+	}
+	return discardValue(journal.NewDir(s.File.Journal).FileMode())
 }
 
 // checkKubernetesNodes lists the Nodes, and warns of those that a static inventory omits.

@@ -25,6 +25,9 @@ func (*initStoreCmd) Run(ctx context.Context, a *app, s *sitefile.Site) error {
 	if s.NCN.Backups == nil {
 		return errNoStore()
 	}
+	if err := checkStoreAccount(s); err != nil {
+		return err
+	}
 	id, err := s.NCN.InitBackupStore(ctx)
 	if err != nil {
 		return err
@@ -39,6 +42,15 @@ func (*initStoreCmd) Run(ctx context.Context, a *app, s *sitefile.Site) error {
 	}
 	printAdvice(a.stderr, advice.Next(a.formatNcnctlCommand("doctor")))
 	return err
+}
+
+// checkStoreAccount keeps a command that bypasses the journal from creating backup directories that
+// the account of the site's jobs could not use.
+func checkStoreAccount(s *sitefile.Site) error {
+	if s.File.Backups == "" {
+		return nil
+	}
+	return checkJournalAccount(s)
 }
 
 func errNoStore() error {

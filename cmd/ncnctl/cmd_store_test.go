@@ -108,3 +108,22 @@ func TestDirectoriesInUseAreShownAndTheirRestoreNeedsConsent(t *testing.T) {
 		o.expectConfirmed(exitOK, strings.ReplaceAll(command, "REASON", "checked"))
 	})
 }
+
+func TestRootDoesNotTakeTheStoreFromTheJournalsOwner(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("needs root")
+	}
+	l := startLab(t, lab.Config{Masters: 1, Workers: 2})
+	editSiteFile(t, l, "\nbackupStoreID:", "\n#")
+	file := loadSite(t, l).File
+	require.NoError(t, os.RemoveAll(file.Backups))
+	require.NoError(t, os.MkdirAll(file.Journal, 0o700))
+	require.NoError(t, os.Chown(file.Journal, 1234, 1234))
+
+	requireExit(t, l, exitRefused, "init-store")
+	report := requireExit(t, l, exitFailed, "doctor", "--write")
+
+	require.NoDirExists(t, file.Backups)
+	require.NotRegexp(t, `journal +- +good`, report)
+	require.NotContains(t, parseAdvice(report).nextText(), "init-store", "the account is checked before the store")
+}

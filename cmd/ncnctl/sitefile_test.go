@@ -67,7 +67,41 @@ func TestUnreadableSiteFileSuggestsSudo(t *testing.T) {
 	code := run(t.Context(), []string{"jobs"}, nil, &out, &out, noEnv)
 
 	require.Equal(t, exitRefused, code)
-	require.Contains(t, out.String(), "sudo ncnctl")
+	require.Contains(t, out.String(), "sudo -u ")
+}
+
+func TestAdviceForAnUnreadableSiteFileNamesItsOwner(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("needs root")
+	}
+	dir := t.TempDir()
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "site.yaml"), nil, 0o600))
+	require.NoError(t, os.Chown(filepath.Join(dir, "site.yaml"), 61234, 0))
+	require.NoError(t, os.Chown(dir, 61235, 0))
+
+	// If the file cannot be examined, the directory that hides it decides.
+	for name, want := range map[string]string{"site.yaml": "'#61234'", "hidden.yaml": "'#61235'"} {
+		t.Run(name, func(t *testing.T) {
+			path := filepath.Join(dir, name)
+			a := &app{args: []string{"jobs"}}
+
+			err := a.siteErrorWithAdvice(path, &os.PathError{Op: "open", Path: path, Err: os.ErrPermission})
+
+			var advised *commandError
+			require.ErrorAs(t, err, &advised)
+			require.Equal(t, "sudo -u "+want+" ncnctl jobs", advised.help.Next[0].Line)
+		})
+	}
+}
+
+func TestInitCreatesTheJournalForItsOwnAccount(t *testing.T) {
+	useSystemSite(t, filepath.Join(t.TempDir(), "system.yaml"))
+	args := []string{"init", "slurm", "--site", "pool/site.yaml"}
+
+	code := run(t.Context(), args, nil, io.Discard, io.Discard, noEnv)
+
+	require.Equal(t, exitOK, code)
+	require.DirExists(t, "pool/journal")
 }
 
 func TestInitWritesTheSystemSiteOnlyIfItIsNamed(t *testing.T) {

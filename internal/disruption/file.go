@@ -8,8 +8,10 @@ import (
 	"errors"
 	"io/fs"
 	"os"
+	"path/filepath"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/sharedir"
 	"github.com/ncnkit/lifecycle/kube"
 )
 
@@ -91,6 +93,9 @@ func (f File) UpdateObject(_ context.Context, _ kube.ObjectQuery, manifest json.
 // CheckPermissions returns an error unless this process can read and replace the file. It changes
 // nothing.
 func (f File) CheckPermissions() error {
+	if _, err := sharedir.Check(filepath.Dir(string(f))); err != nil {
+		return err
+	}
 	if _, err := f.load(); err != nil {
 		return err
 	}
@@ -102,7 +107,7 @@ func classifyFileError(err error) error {
 	case err == nil:
 		return nil
 	case errors.Is(err, fs.ErrPermission):
-		return lifecycle.Denied.Errorf("%w; use the account that owns the lock file's directory", err)
+		return lifecycle.Denied.Errorf("%w; use an account that owns or shares the lock file's directory", err)
 	}
 	return lifecycle.Unavailable.Errorf("%w", err)
 }

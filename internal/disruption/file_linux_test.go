@@ -7,7 +7,6 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
-	"syscall"
 	"testing"
 	"testing/synctest"
 
@@ -68,21 +67,19 @@ func TestUnreadableFileIsNeverOverwritten(t *testing.T) {
 	}
 }
 
-func TestFileThatRootWritesBelongsToTheOperators(t *testing.T) {
+func TestRootDoesNotTakeTheFileFromTheOperators(t *testing.T) {
+	dir := t.TempDir()
 	if os.Getuid() != 0 {
 		t.Skip("needs root")
 	}
-	const user, group = 1234, 5678
-	dir := t.TempDir()
-	require.NoError(t, errors.Join(os.Chown(dir, user, group), os.Chmod(dir, 0o775)))
+	require.NoError(t, os.Chown(dir, 1234, 5678))
 	path := filepath.Join(dir, "locks")
 
-	require.NoError(t, addLockToFile(t.Context(), path, "host1"))
-	require.NoError(t, addLockToFile(t.Context(), path, "host2"))
+	err := addLockToFile(t.Context(), path, "host1")
 
-	var stat syscall.Stat_t
-	require.NoError(t, syscall.Stat(path, &stat))
-	require.Equal(t, []uint32{user, group, 0o660}, []uint32{stat.Uid, stat.Gid, stat.Mode & 0o777})
+	require.ErrorIs(t, err, lifecycle.Denied)
+	require.ErrorIs(t, disruption.File(path).CheckPermissions(), lifecycle.Denied)
+	require.NoFileExists(t, path)
 }
 
 func TestSymbolicLinkIsNotReplaced(t *testing.T) {

@@ -12,10 +12,15 @@ import (
 	"github.com/google/renameio/v2"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/sharedir"
 )
 
 // replace durably stores the result of update. It returns Conflict while another writer is active.
 func (f File) replace(update func() ([]byte, error)) error {
+	access, err := sharedir.Check(filepath.Dir(string(f)))
+	if err != nil {
+		return err
+	}
 	if err := f.checkMayReplace(); err != nil {
 		return err
 	}
@@ -29,7 +34,7 @@ func (f File) replace(update func() ([]byte, error)) error {
 	if err != nil {
 		return err
 	}
-	if err := f.write(dir, text); err != nil {
+	if err := f.write(dir, text, access.FileMode()); err != nil {
 		return classifyFileError(err)
 	}
 	if err := dir.Sync(); err != nil {
@@ -59,29 +64,14 @@ func lockDir(name string) (*os.File, error) {
 	return nil, lifecycle.Invalid.Errorf("cannot lock %s: %w; keep the lock file on a local file system", name, err)
 }
 
-// write keeps the owner, group and permissions of the file, and gives a new file those of its
-// directory. Otherwise one run with sudo would lock out the other operators.
-func (f File) write(dir *os.File, text []byte) error {
-	model, err := os.Stat(string(f))
-	if errors.Is(err, fs.ErrNotExist) {
-		model, err = dir.Stat()
-	}
-	if err != nil {
-		return err
-	}
-
+func (f File) write(dir *os.File, text []byte, mode fs.FileMode) error {
 	pending, err := renameio.NewPendingFile(string(f),
-		renameio.WithTempDir(dir.Name()), renameio.WithStaticPermissions(model.Mode().Perm()&0o660))
+		renameio.WithTempDir(dir.Name()), renameio.WithStaticPermissions(mode))
 	if err != nil {
 		return err
 	}
 	defer func() { _ = pending.Cleanup() }()
 
-	// Only root may change the owner, but any member of the group may set that group.
-	if owner, ok := model.Sys().(*syscall.Stat_t); ok {
-		_ = pending.Chown(-1, int(owner.Gid))
-		_ = pending.Chown(int(owner.Uid), -1)
-	}
 	if _, err := pending.Write(text); err != nil {
 		return err
 	}
