@@ -19,8 +19,13 @@ func readNightlyCommand(t *testing.T) string {
 	unit := readFile(t, "../../../cmd/ncnctl/deploy/ncnctl-nightly.service")
 	match := regexp.MustCompile(`(?m)^ExecStart=\S+ --site \S+ (.*)$`).FindStringSubmatch(unit)
 	require.NotNil(t, match, "the unit's ExecStart")
-	args := regexp.MustCompile(`--window "[^"]*"`).ReplaceAllString(match[1], "")
-	return regexp.MustCompile(`--soak \S+`).ReplaceAllString(args, "--soak 1s")
+	return shortenNightly(match[1])
+}
+
+// shortenNightly removes the window from the timer's command, and makes it soak for a second.
+func shortenNightly(text string) string {
+	text = regexp.MustCompile(`--window "[^"]*"`).ReplaceAllString(text, "")
+	return regexp.MustCompile(`--soak \S+`).ReplaceAllString(text, "--soak 1s")
 }
 
 func (c *cluster) markRebootRequired(t *testing.T, guests ...guest) {

@@ -38,6 +38,11 @@ func TestStandalone(t *testing.T) {
 	p.runScenario(t, "crashes in the soak", nil, p.holdTheWaveAfterCrashes)
 	p.runScenario(t, "busy apt", []string{"host1"}, p.waitForApt)
 	p.runScenario(t, "apt recipe", nil, p.installUpdatesAsInTheGuide)
+
+	runOrStop(t, "shared pool", func(t *testing.T) {
+		team := p.startTeamPool(t)
+		team.runScenario(t, "turns", []string{"host1", "host2", "host2", "host3", "host3"}, team.takeTurns)
+	})
 }
 
 func (p webPool) rebootAllDespiteAKill(t *testing.T) {

@@ -32,11 +32,13 @@ const (
 // webPool is three hosts that run nginx behind HAProxy.
 type webPool struct {
 	*cluster
-	haproxy *process
+	haproxy  *process
+	balancer string // the address to which clients connect
+	journal  string // in the test's directory
 }
 
 func startWebPool(t *testing.T) webPool {
-	p := webPool{cluster: newCluster(t, "standalone")}
+	p := webPool{cluster: newCluster(t, "standalone"), balancer: hostIP, journal: "journal"}
 	p.startContainers(t, "host")
 	p.installBalancer(t)
 	for _, g := range p.guests {
@@ -50,7 +52,7 @@ func startWebPool(t *testing.T) webPool {
 	})
 
 	began := time.Now()
-	_, err := fetchPage(p.ctx, slowRate)
+	_, err := p.fetchPage(p.ctx, slowRate)
 	require.NoError(t, err)
 	require.Greater(t, time.Since(began), time.Second, "slow requests must be slow")
 	return p
@@ -66,7 +68,7 @@ func (p webPool) installBalancer(t *testing.T) {
 	script := readGuideBlock(t, "standalone.md", "#!/bin/bash")
 	require.NoError(t, os.WriteFile(p.filePath(balancerRoot+poolScript), []byte(script), 0o755))
 
-	// Actions have a fixed PATH. Only the test's own mount namespace sees this directory.
+	// Actions find the script here. Only the test's own mount namespace sees this directory.
 	p.runProgram(t, "", "mount", "-t", "tmpfs", "tmpfs", "/usr/local/sbin")
 	wrapper := fmt.Sprintf("#!/bin/sh\nexec chroot %q %s \"$@\"\n", p.filePath(balancerRoot), poolScript)
 	require.NoError(t, os.WriteFile(poolScript, []byte(wrapper), 0o755))
@@ -117,7 +119,7 @@ func (p webPool) runScenario(t *testing.T, name string, rebooted []string, test 
 			p.waitForStatus(t, g.Name, "UP")
 		}
 		listReboots := p.trackReboots(t)
-		stopClients := startClients(t)
+		stopClients := p.startClients(t)
 
 		test(t)
 
@@ -132,7 +134,7 @@ func (p webPool) runScenario(t *testing.T, name string, rebooted []string, test 
 }
 
 func (p webPool) listLocked(t *testing.T) (hosts []string) {
-	table, err := disruption.Read(p.ctx, disruption.File(p.filePath("journal/maintenance-locks.json")))
+	table, err := disruption.Read(p.ctx, disruption.File(p.filePath(p.journal+"/maintenance-locks.json")))
 	require.NoError(t, err)
 	for _, g := range p.guests {
 		if table.Lock(g.Name) != nil {
@@ -178,7 +180,7 @@ func (p webPool) waitForStatus(t *testing.T, host, status string) {
 // listServing returns the hosts that answer requests through HAProxy.
 func (p webPool) listServing(t *testing.T) (hosts []string) {
 	for range 60 { // the other clients take turns too
-		host, err := fetchPage(p.ctx, 0)
+		host, err := p.fetchPage(p.ctx, 0)
 		require.NoError(t, err)
 		hosts = append(hosts, host)
 	}
@@ -189,7 +191,7 @@ func (p webPool) listServing(t *testing.T) (hosts []string) {
 // holdConnection keeps a download from the host running until release is called.
 func (p webPool) holdConnection(t *testing.T, host string) (release func()) {
 	p.waitFor(t, "a connection to "+host, func() bool {
-		resp, err := requestPage(p.ctx, "endless", slowRate)
+		resp, err := p.requestPage(p.ctx, "endless", slowRate)
 		require.NoError(t, err)
 		release = func() { resp.Body.Close() }
 		if resp.Header.Get("Served-By") != host {
@@ -203,7 +205,7 @@ func (p webPool) holdConnection(t *testing.T, host string) (release func()) {
 }
 
 // startClients sends quick and slow requests until stop is called. stop lets the last ones finish.
-func startClients(t *testing.T) (stop func() (sent int, failures []error)) {
+func (p webPool) startClients(t *testing.T) (stop func() (sent int, failures []error)) {
 	var (
 		clients  sync.WaitGroup
 		mu       sync.Mutex
@@ -215,7 +217,7 @@ func startClients(t *testing.T) (stop func() (sent int, failures []error)) {
 	for _, rate := range []int{0, 0, slowRate, slowRate} {
 		clients.Go(func() {
 			for ; running.Err() == nil; time.Sleep(20 * time.Millisecond) {
-				_, err := fetchPage(t.Context(), rate)
+				_, err := p.fetchPage(t.Context(), rate)
 				mu.Lock()
 				sent++
 				if err != nil {
@@ -234,10 +236,10 @@ func startClients(t *testing.T) (stop func() (sent int, failures []error)) {
 }
 
 // fetchPage returns the host that has served the page. The rate is in bytes per second, or 0.
-func fetchPage(ctx context.Context, rate int) (host string, err error) {
+func (p webPool) fetchPage(ctx context.Context, rate int) (host string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
-	resp, err := requestPage(ctx, "", rate)
+	resp, err := p.requestPage(ctx, "", rate)
 	if err != nil {
 		return "", err
 	}
@@ -250,8 +252,8 @@ func fetchPage(ctx context.Context, rate int) (host string, err error) {
 	return resp.Header.Get("Served-By"), err
 }
 
-func requestPage(ctx context.Context, path string, rate int) (*http.Response, error) {
-	url := fmt.Sprintf("http://%s/%s?rate=%d", hostIP, path, rate)
+func (p webPool) requestPage(ctx context.Context, path string, rate int) (*http.Response, error) {
+	url := fmt.Sprintf("http://%s/%s?rate=%d", p.balancer, path, rate)
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, http.NoBody)
 	if err != nil {
 		return nil, err
