@@ -39,7 +39,8 @@ type Site struct {
 
 	// LockFile stores the lock table at a site without Kube, whose nodes must all be [Standalone].
 	// All of the site's programs must run on one machine and use the same file, on a local file
-	// system. The first lock creates the file and its directory.
+	// system. The first lock creates the file and its directory. The directory's owner and mode
+	// decide which accounts may write the file, as for a [journal.Dir].
 	LockFile string
 
 	// ControllerExec runs the commands for the [Controller]: scripts, maintenance plug-ins and the

@@ -20,7 +20,7 @@ import (
 	"github.com/ncnkit/lifecycle/internal/clock"
 )
 
-// SetHostKeys implements [lifecycle.Runner]. It rewrites [Config.KnownHosts] so that keys
+// SetHostKeys implements [lifecycle.Runner]. It rewrites [Runner.KnownHostsFile] so that keys
 // are the only plain host keys for the node's name and address. If [Config.SharedKeys] is set, the
 // keys are stored there instead. Later commands use a new connection to the node.
 //

@@ -17,11 +17,11 @@ import (
 // KeyFile, Credentials, AgentSocket and ConfigFile is required, and their keys are offered in this
 // order. As with ssh -i, setting one of the first three turns off ConfigFile's default keys.
 type Config struct {
-	// ConfigFile is the path of an ssh_config(5) file, which `ssh -G` evaluates once for each node.
-	// The account's own ~/.ssh/config may be missing, and is followed by the system's file; any
-	// other is read as with ssh -F. The other Config fields, and a node address that includes a
-	// port, take precedence. docs/reference/site-file.md lists the keywords that apply. Default:
-	// none, and no program is run.
+	// ConfigFile is the path of an ssh_config(5) file. The Runner evaluates it with `ssh -G` and
+	// caches each node's settings. If it is the account's ~/.ssh/config, it need not exist, and
+	// /etc/ssh/ssh_config applies too; any other file is read as with ssh -F. The other Config
+	// fields, and a node address with a port, take precedence. docs/reference/site-file.md lists
+	// the keywords that apply. Default: none, and no program is run.
 	ConfigFile string
 	// User is the login name. Default: the user name from Credentials, or else root. With
 	// ConfigFile, the local user replaces root, as in OpenSSH.
@@ -69,8 +69,8 @@ type Config struct {
 
 	// Port is used for nodes whose address has no port. Default: 22.
 	Port int
-	// Timeout applies separately to looking up Credentials, to connecting, and to opening a
-	// session. Default: 10 s.
+	// Timeout applies separately to looking up Credentials, to each `ssh -G`, to connecting, and to
+	// opening a session. Default: 10 s.
 	Timeout time.Duration
 	// MaxSessions is the maximum number of concurrent commands on one connection. OpenSSH allows 10
 	// (MaxSessions). If the server allows fewer, further connections are opened, each after about a

@@ -24,7 +24,7 @@ kubeconfig: ~/.kube/config
 ssh:
   key: ~/.ssh/id_ed25519
   knownHosts: ~/.ssh/known_hosts
-  # Takes addresses, users, keys and jump hosts from this file.
+  # Takes addresses, users, keys, proxies and host key settings from this file. Requires the ssh command.
   #config: ~/.ssh/config
   # A user other than root needs sudo without a password.
   #user: ops
