@@ -51,8 +51,8 @@ import (
 //
 // Files have mode 0600 and directories 0700, so only the owner of the directory may write; even
 // root is refused. To share the journal with a group, give its directory mode 2770 before the first
-// use. Files then have mode 0660, and every member but root may write. A directory of root that
-// others may write to, such as a container's volume, accepts them all.
+// use. Files then have mode 0660, and every member but root may write. If root owns the directory
+// and it is not setgid, as with a container's volume, anybody with write permission may write.
 //
 // In addition to the errors that [Journal] documents, a Dir returns:
 //

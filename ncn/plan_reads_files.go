@@ -47,8 +47,9 @@ func (p *planner) readHostDatabases(ctx context.Context) (err error) {
 	return err
 }
 
-// dropUndeclaredUnitsIfNoFiles keeps a compromised system from choosing the units that its
-// successor starts or must run. It also applies to the later operations of such a rebuild.
+// dropUndeclaredUnitsIfNoFiles keeps a compromised system from choosing the units that are started
+// or checked on the new one. It applies to a rebuild that restores no files, and to the later
+// operations that finish such a rebuild.
 func (p *planner) dropUndeclaredUnitsIfNoFiles(ctx context.Context) (err error) {
 	f := &p.facts
 	if len(hostservice.ListRunning(f.Databases)) == 0 {

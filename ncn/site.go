@@ -49,7 +49,8 @@ type Site struct {
 	ControllerExec func(context.Context, lifecycle.Command) (lifecycle.Result, error)
 	// ControllerScriptEnv lists variables, as KEY=VALUE, for each [Script] and [Check] that runs on
 	// the [Controller]. Maintenance plug-ins, installer commands and ControllerExec do not get
-	// them. The system's directories are appended to PATH. Default: only a PATH with those.
+	// them. The system's bin and sbin directories are appended to PATH. Default: scripts get only a
+	// PATH with those directories.
 	ControllerScriptEnv []string
 
 	// BackupStoreID is the ID that Backups must have: see [Site.InitBackupStore]. Set it if there

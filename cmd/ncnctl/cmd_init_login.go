@@ -150,7 +150,7 @@ func findSSHConfig() string {
 	if _, err := exec.LookPath("ssh"); err != nil {
 		return ""
 	}
-	// The account's own file need not exist, and brings in /etc/ssh/ssh_config.
+	// Name the account's own file even if it is missing, so that /etc/ssh/ssh_config applies.
 	if account, err := user.Current(); err == nil && expandHome("~/") == filepath.Clean(account.HomeDir) {
 		return userSSHConfig
 	}
@@ -290,7 +290,8 @@ func (s sshSettings) newRunner() *sshrun.Runner {
 		User: s.User, Sudo: s.Sudo,
 		ConfigFile: expandHome(s.Config), KeyFile: expandHome(s.Key), KnownHosts: expandHome(s.KnownHosts),
 	}
-	if !s.hasDefaultKeys { // so that the site file can name the one that works
+	// Non-nil Signers turn off ssh's default keys, so that we find out which key file works.
+	if !s.hasDefaultKeys {
 		cfg.Signers = []ssh.Signer{}
 	}
 	if s.Agent {

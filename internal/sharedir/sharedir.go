@@ -30,8 +30,8 @@ type Access struct {
 	gid      int
 }
 
-// Check returns a Denied error unless this process's account may write to dir, or create it. An
-// empty dir is not checked.
+// Check returns the Access with which to create files in dir. The error is Denied if this process's
+// account must not write to dir, or create it. An empty path is not checked.
 func Check(dir string) (Access, error) {
 	if dir == "" {
 		return Access{}, nil
@@ -118,7 +118,8 @@ func (a Access) Mkdir(name string) error {
 	return err
 }
 
-// share gives a file to the group, whatever the umask. Another account's file is left to it.
+// share sets a file's group and mode, regardless of the umask. It skips other accounts' files,
+// which only their owners can change.
 func (a Access) share(f *os.File, mode fs.FileMode) error {
 	if !a.isShared {
 		return nil

@@ -102,7 +102,7 @@ func (cfg Config) loadKubeconfig() (*rest.Config, Identity, error) {
 		context := cmp.Or(file.Contexts[id.Context], clientcmdapi.NewContext()) // unnamed entries need none
 		config.AuthConfigPersister = tokenSaver{kubeconfig: cfg.Kubeconfig, user: context.AuthInfo}
 		if !isWritable(cfg.Kubeconfig) {
-			delete(config.AuthProvider.Config, "refresh-token") // its successor would be lost
+			delete(config.AuthProvider.Config, "refresh-token") // we could not save the new one
 		}
 	}
 	return config, id, nil

@@ -50,7 +50,7 @@ func (r *Runner) LoginUser(node lifecycle.Node) (string, error) {
 func (r *Runner) loadIdentity(ctx context.Context, p peer, id *identity) error {
 	userName := cmp.Or(r.cfg.User, r.jumpUser)
 	fromFile := p.settings.get("user")
-	if fromFile != "" && fromFile != localAccount().Username { // which ssh prints if the file sets no user
+	if fromFile != "" && fromFile != localAccount().Username { // the local user is only ssh's default
 		userName = fromFile
 	}
 	id.user = cmp.Or(userName, fromFile, "root")

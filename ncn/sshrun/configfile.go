@@ -21,7 +21,7 @@ import (
 // nil without a Config.ConfigFile.
 type hostSettings map[string][]string
 
-// unknownHost gets only the settings that apply to every host.
+// unknownHost is a name that no Host block lists, so it gets only the settings for all hosts.
 const unknownHost = "unknown.invalid"
 
 // applyConfigFile applies the Config.ConfigFile settings to p, whose names must have been
@@ -78,7 +78,7 @@ func (r *Runner) lookUpPeer(ctx context.Context, p peer) (hostSettings, error) {
 	return merged, nil
 }
 
-// hasHostName detects "HostName %h", which ssh prints like no HostName, by adding a fallback.
+// hasHostName detects "HostName %h". It appends a fallback, because ssh's default is also the name.
 func (r *Runner) hasHostName(ctx context.Context, name string) bool {
 	file, _ := filepath.Abs(r.cfg.ConfigFile)
 	config := fmt.Sprintf("Include %q\nHostName %s\n", file, unknownHost)
@@ -86,8 +86,8 @@ func (r *Runner) hasHostName(ctx context.Context, name string) bool {
 	return s.get("hostname") == name
 }
 
-// lookUpHost tells ssh about the Config fields that take precedence, so that `Match user` sees
-// them.
+// lookUpHost returns the settings for one name or address. It passes ssh the Config fields that
+// take precedence, so that `Match user` sees them.
 func (r *Runner) lookUpHost(ctx context.Context, host, port string) (hostSettings, error) {
 	var args []string
 	if r.cfg.ConfigFile != filepath.Join(localAccount().HomeDir, ".ssh", "config") {
@@ -105,7 +105,7 @@ func (r *Runner) lookUpHost(ctx context.Context, host, port string) (hostSetting
 	return r.askSSH(ctx, "", append(args, "--", host)...)
 }
 
-// askSSH runs `ssh -G`, or repeats its earlier answer. Failures are not remembered.
+// askSSH returns the output of `ssh -G`, which it caches by args. Failures are not cached.
 func (r *Runner) askSSH(ctx context.Context, stdin string, args ...string) (hostSettings, error) {
 	question := strings.Join(args, " ")
 	r.mu.Lock()
@@ -134,7 +134,7 @@ func (r *Runner) askSSH(ctx context.Context, stdin string, args ...string) (host
 		keyword, value, _ := strings.Cut(strings.TrimSpace(line), " ")
 		answer[keyword] = append(answer[keyword], value)
 	}
-	answer["host"] = args[len(args)-1:] // which OpenSSH 9.0 does not print
+	answer["host"] = args[len(args)-1:] // OpenSSH 9.0 does not print this keyword
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.answers[question] = answer

@@ -29,7 +29,7 @@
 //
 // OpenSSH files work unchanged: known_hosts, private keys, and a certificate stored next to its
 // key. [Config] also supports an SSH agent and jump hosts. OpenSSH's configuration applies only
-// if Config.ConfigFile is set, which needs the program ssh.
+// if Config.ConfigFile is set, which requires the ssh command.
 //
 // The Runner keeps one connection per node and runs up to [Config.MaxSessions] commands on it. If
 // the server allows fewer sessions than that, the Runner opens additional connections.

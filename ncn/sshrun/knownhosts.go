@@ -52,7 +52,7 @@ func (r *Runner) readKnownHosts(p peer) (known knownHosts, err error) {
 	userFiles, globalFiles := p.settings.paths("userknownhostsfile"), p.settings.paths("globalknownhostsfile")
 	for _, file := range slices.Compact(slices.Concat([]string{r.cfg.KnownHosts}, userFiles, globalFiles)) {
 		text, err := os.ReadFile(file)
-		isOurs := file == r.cfg.KnownHosts // OpenSSH skips an unreadable one of its own
+		isOurs := file == r.cfg.KnownHosts // like OpenSSH, skip the other files if unreadable
 		if err != nil && isOurs && !errors.Is(err, fs.ErrNotExist) {
 			return nil, p.errorf(lifecycle.Invalid, "known hosts: %w", err)
 		}

@@ -23,7 +23,7 @@ const readNode = "IFS= read -r NODE\nexport NODE\n"
 type Runner func(context.Context, lifecycle.Command) (lifecycle.Result, error)
 
 // NewLocalRunner returns a [Runner] that runs commands on the controller, with the variables in
-// env. It appends the system's directories to PATH, because an ordinary user's lacks some of them.
+// env. It appends the system's directories to PATH, because a user's PATH often omits sbin.
 func NewLocalRunner(env ...string) Runner {
 	env = slices.Clone(env)
 	for i, variable := range env {
