@@ -176,10 +176,11 @@ func (s hostSettings) paths(keyword string) (paths []string) {
 // expandTokens replaces the tokens that `ssh -G` leaves in its output (ssh_config(5), TOKENS).
 func (s hostSettings) expandTokens(text string) string {
 	local := localAccount()
+	home, _ := os.UserHomeDir()
 	return strings.NewReplacer(
 		"%%", "%", "%h", s.get("hostname"), "%p", s.get("port"), "%r", s.get("user"), "%n", s.get("host"),
 		"%k", cmp.Or(s.get("hostkeyalias"), s.get("host")),
-		"%d", cmp.Or(os.Getenv("HOME"), local.HomeDir), "%u", local.Username, "%i", strconv.Itoa(os.Getuid()),
+		"%d", cmp.Or(home, local.HomeDir), "%u", local.Username, "%i", strconv.Itoa(os.Getuid()),
 	).Replace(text)
 }
 

@@ -196,7 +196,9 @@ func (v *hostKeyVerifier) checkKeyIsKnown(key ssh.PublicKey) error {
 	}
 
 	remedy := "add a host certificate"
-	if v.file != "" {
+	if s := v.peer.settings; s.get("proxycommand")+s.get("proxyjump")+s.get("hostkeyalias") != "" {
+		remedy = "log in with ssh to store it" // ssh-keyscan ignores these settings
+	} else if v.file != "" {
 		remedy = fmt.Sprintf("add it to %s, as with `ssh-keyscan -t %s -p %s %s >>%s`",
 			v.file, shortKeyType(key), v.peer.port, quoteIfNeeded(v.peer.host), quoteIfNeeded(v.file))
 	}

@@ -115,12 +115,11 @@ func (p peer) hostKeyLookupAddresses() []string {
 }
 
 // knownHostsNames returns the peer's names in known_hosts format.
-func (p peer) knownHostsNames() []string {
-	var out []string
-	for _, name := range p.hostKeyAddresses() {
-		out = append(out, knownhosts.Normalize(name))
+func (p peer) knownHostsNames() (names []string) {
+	for _, address := range p.hostKeyAddresses() {
+		names = append(names, knownhosts.Normalize(address))
 	}
-	return out
+	return names
 }
 
 // contextError returns the error for a context that ended before a command was sent.

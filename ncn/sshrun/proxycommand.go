@@ -24,7 +24,8 @@ type proxyConn struct {
 func (r *Runner) dialProxyCommand(p peer) (net.Conn, error) {
 	ctx, stop := context.WithCancel(r.base)
 	line := "exec " + p.settings.expandTokens(p.settings.get("proxycommand"))
-	proxy, stderr := newDetachedCommand(ctx, cmp.Or(os.Getenv("SHELL"), "/bin/sh"), "-c", line)
+	shell := cmp.Or(os.Getenv("SHELL"), "/bin/sh") //nolint:forbidigo // the command was written for ssh, which uses it
+	proxy, stderr := newDetachedCommand(ctx, shell, "-c", line)
 	near, far := net.Pipe()
 	stdout, stdoutErr := proxy.StdoutPipe()
 	stdin, err := proxy.StdinPipe()

@@ -15,7 +15,8 @@ import (
 
 // Config configures the login, the trusted hosts and the connections. At least one of Signers,
 // KeyFile, Credentials, AgentSocket and ConfigFile is required, and their keys are offered in this
-// order. As with ssh -i, setting one of the first three turns off ConfigFile's default keys.
+// order. As with ssh -i, ssh's default keys are not offered if Signers is non-nil, or KeyFile or
+// Credentials is set.
 type Config struct {
 	// ConfigFile is the path of an ssh_config(5) file. The Runner evaluates it with `ssh -G` and
 	// caches each node's settings. If it is the account's ~/.ssh/config, it need not exist, and

@@ -75,9 +75,8 @@ func TestAddressOfAWorkerPutsNoCodeIntoAdvice(t *testing.T) {
 
 	_, err := site.Exec.Run(t.Context(), node, lifecycle.Command{Name: "true", Script: "true"})
 
-	command := regexp.MustCompile("ssh-keyscan [^`]*").FindString(fmt.Sprint(err))
-	require.Contains(t, command, "$(id)")
-	require.NotContains(t, regexp.MustCompile(`'[^']*'`).ReplaceAllString(command, ""), "$(id)")
+	require.ErrorIs(t, err, lifecycle.Invalid)
+	require.NotContains(t, err.Error(), "ssh-keyscan")
 }
 
 // routeByAddress gives the site an inventory from Kubernetes, and sends each command to whichever
