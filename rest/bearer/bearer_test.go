@@ -241,7 +241,7 @@ func TestIdleServerRefusesAWithdrawnKey(t *testing.T) {
 		}
 		_, firstErr := verifier.Authorize(first)
 
-		assert.ErrorIs(t, firstErr, lifecycle.Unauthenticated)
-		assert.ErrorIs(t, <-secondErr, lifecycle.Unauthenticated)
+		require.ErrorIs(t, firstErr, lifecycle.Unauthenticated)
+		require.ErrorIs(t, <-secondErr, lifecycle.Unauthenticated)
 	})
 }
