@@ -102,7 +102,11 @@ func TestRestoreDoesNotFollowTheLinkOfAUser(t *testing.T) {
 		"mode of a directory":  {changeMode, "link ../../etc home/data/cache"},
 		"owner of a directory": {changeOwner, "link ../../etc home/data/cache"},
 		"link in a parent":     {changeMode + "/deep", "link ../../etc home/data/cache"},
-		"link above the path":  {"chmod 700 home/data", "link etc home"},
+		"link above the path":  {"chmod 700 home/data", "chown 65534 .; link etc home"},
+		"link behind root's link": {
+			"chmod 700 home/data; mkdir disk; chown 65534 disk; mv home disk/u; ln -s disk/u home",
+			"link ../etc disk/u",
+		},
 	}
 	for _, box := range listToolboxes(t) {
 		for name, tt := range level.SampleNamed(t, tests, "mode of a file", "link in a parent") {
@@ -125,15 +129,22 @@ func TestRestoreDoesNotFollowTheLinkOfAUser(t *testing.T) {
 
 // Administrators move directories such as /home to another disk, and leave a link.
 func TestRestoreFollowsTheLinkOfRootAboveASavedPath(t *testing.T) {
+	links := map[string]string{
+		"in a user's directory":    "chown 65534 .; ln -s disk home",
+		"absolute, then relative":  `ln -s "$PWD/etc/hop" home; ln -s ../disk/ etc/hop`,
+		"given to a service later": "ln -s disk home; chown -h 65534 home", // which cannot replace it
+	}
 	for _, box := range listToolboxes(t) {
-		t.Run(box.name, func(t *testing.T) {
-			r := backUpDataOfAUser(t, box)
-			r.shell(t, "mv home disk; ln -s disk home; rm disk/data/file; chmod 700 disk/data/cache")
+		for name, link := range links {
+			t.Run(box.name+"/"+name, func(t *testing.T) {
+				r := backUpDataOfAUser(t, box)
+				r.shell(t, "mv home disk; rm disk/data/file; chmod 700 disk/data/cache; "+link)
 
-			require.NoError(t, r.runRestore(t.Context(), r.newRunner()))
+				require.NoError(t, r.runRestore(t.Context(), r.newRunner()))
 
-			require.FileExists(t, r.pathOf("disk/data/file"))
-			require.Equal(t, "777\n", r.shell(t, "stat -c %a disk/data/cache"))
-		})
+				require.FileExists(t, r.pathOf("disk/data/file"))
+				require.Equal(t, "777\n", r.shell(t, "stat -c %a disk/data/cache"))
+			})
+		}
 	}
 }

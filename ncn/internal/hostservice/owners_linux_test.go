@@ -168,8 +168,13 @@ func TestFixOwnersAfterARebootThatFollowsTheRestore(t *testing.T) {
 func TestFixOwnersFollowsOnlyTheLinksOfRoot(t *testing.T) {
 	tests := map[string]struct{ link, want string }{
 		"a user's link":             {"ln -s ../other/data lib; chown -h 102 lib/data", "101 101"},
-		"a user's link in a parent": {"rmdir lib; ln -s other lib; chown -h 102 lib", "101 101"},
-		"root's link":               {"ln -s ../other/data lib", "102 102"},
+		"a user's link in a parent": {"rmdir lib; ln -s other lib; chown -h 102 . lib", "101 101"},
+		"a user's link behind root's": {
+			"ln -s hop lib/data; ln -s ../other/data lib/hop; chown -h 102 lib/hop",
+			"101 101",
+		},
+		"a link that only root could create": {"rmdir lib; ln -s other lib; chown -h 102 lib", "102 102"},
+		"root's link":                        {"ln -s ../other/data lib", "102 102"},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {

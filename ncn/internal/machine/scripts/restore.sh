@@ -17,8 +17,9 @@ refuse_link() {
   printf '%s is a symbolic link that a restore does not follow; %s, and restore again\n' "$1" "$2" >&2
   exit 65
 }
-belongs_to_root() {
-  case $(stat -c %f:%u:%g "$1") in *:0:*) return 0 ;; esac
+is_trusted_link() { # root owns the link, or only root can write to the current directory
+  case $(stat -c %f:%u:%g "./$1") in *:0:*) return 0 ;; esac
+  case $(stat -c %f:%u:%g .) in *[02468ace][014589cd]:0:*) return 0 ;; esac # the mode is hexadecimal
   return 1
 }
 descend() { # changes to a subdirectory that is not a link
@@ -26,17 +27,21 @@ descend() { # changes to a subdirectory that is not a link
   [ -L "$1" ] || cd -P "./$1"
   [ "$PWD" = "$expected" ] || [ "$1" = . ] || refuse_link "$expected" 'check who has created it'
 }
-enter() { # changes to an absolute path, and follows only the links of root
+enter() { # changes to an absolute path, and follows only trusted links, one component at a time
   cd /
   rest=$1/
   while [ -n "$rest" ]; do
     part=${rest%%/*} rest=${rest#*/}
     if [ -z "$part" ]; then
       continue
+    elif [ "$part" = .. ]; then
+      cd -P ..
     elif [ ! -L "$part" ]; then
       descend "$part"
-    elif belongs_to_root "./$part"; then
-      cd -P "./$part"
+    elif is_trusted_link "$part"; then
+      [ -d "./$part" ] || refuse_link "${PWD%/}/$part" 'make it lead to a directory' # also ends a loop of links
+      rest=$(readlink -n "./$part")/$rest
+      case $rest in /*) cd / ;; esac
     else
       refuse_link "${PWD%/}/$part" 'remove it or give it to root with chown -h'
     fi
@@ -59,6 +64,8 @@ while [ "$count" -gt 0 ]; do
   count=$((count - 1))
   enter "/$dir"
   mkdir "$name"
+  descend "$name"
+  chmod 00700 . # five digits clear the set-group-ID bit, which unpacked files must not inherit
   list=${list:-/$dir/$name/$name}
   printf '%s\n' "/$dir/$name" >>"$list.dirs"
 done
@@ -75,7 +82,6 @@ all() { # runs a command on the staging directories, 100 at a time to stay withi
   [ $# -eq 0 ] || $command "$@"
 }
 trap 'all rm -rf' EXIT
-all chmod 00700 # five digits clear the set-group-ID bit, which unpacked files must not inherit
 tar --extract --file=- --directory=/ --numeric-owner -p
 if [ ! -e "$list" ]; then
   printf 'the archive did not arrive whole; nothing was changed\n' >&2

@@ -230,9 +230,17 @@ list_others() {
 refuse_links_of_users() {
   part=$1
   while [ -n "$part" ]; do
-    if [ -L "$part" ] && [ "$(stat -c %u "$part")" != 0 ]; then
-      printf '%s is a symbolic link of a user; if you trust it, give it to root with chown -h\n' "$part" >&2
-      exit 65
+    if [ -L "$part" ] && [ -e "$part" ]; then
+      case $(stat -c %u "$part"):$(stat -c %u:%A "${part%/*}/") in
+      0:* | *:0:d????-??-?) ;; # root owns the link, or only root can write to its directory
+      *)
+        printf '%s is a symbolic link of a user; if you trust it, give it to root with chown -h\n' "$part" >&2
+        exit 65
+        ;;
+      esac
+      target=$(readlink "$part")
+      case $target in /*) ;; *) target=${part%/*}/$target ;; esac
+      (refuse_links_of_users "$target") || exit
     fi
     part=${part%/*}
   done
