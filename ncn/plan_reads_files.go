@@ -52,7 +52,7 @@ func (p *planner) readHostDatabases(ctx context.Context) (err error) {
 // operations that finish such a rebuild.
 func (p *planner) dropUndeclaredUnitsIfNoFiles(ctx context.Context) (err error) {
 	f := &p.facts
-	if len(hostservice.ListRunning(f.Databases)) == 0 {
+	if len(hostservice.ListRunning(f.Databases)) == 0 && f.ServiceBaseline == nil {
 		return nil
 	}
 
@@ -70,6 +70,9 @@ func (p *planner) dropUndeclaredUnitsIfNoFiles(ctx context.Context) (err error) 
 	if f.Source == NoFiles || continuesWithoutFiles {
 		f.Databases = hostservice.WithDeclaredUnitsOnly(f.Databases)
 		f.Record.Databases = hostservice.WithDeclaredUnitsOnly(f.Record.Databases)
+		if f.ServiceBaseline != nil { // nil would fall back to the lock's baseline
+			f.ServiceBaseline = new(hostservice.Baseline)
+		}
 	}
 	return nil
 }

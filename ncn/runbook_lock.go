@@ -105,7 +105,7 @@ func (res *reservation) firstLock(ctx context.Context) disruption.Lock {
 	if res.work != nil {
 		lock.Work = res.work
 	}
-	lock.Services = cmp.Or(lock.Services, baselineOfRun(ctx, f.ServiceBaseline))
+	lock.Services = cmp.Or(f.ServiceBaseline, lock.Services, baselineOfRun(ctx, nil))
 	return lock
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -40,6 +41,33 @@ func (f *unitForger) Run(ctx context.Context, node lifecycle.Node, c lifecycle.C
 		fmt.Fprintf(c.Stdout, "unit %s suspended\n", forgedUnit)
 	}
 	return result, err
+}
+
+func TestRebuildWithoutFilesDoesNotInheritTheOldSystemsServices(t *testing.T) {
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		service := n.Machine.AddService(forgedUnit, "/var/cache/shell")
+		n.Site.Exec = &serviceStopper{Runner: n.Site.Exec, service: service}
+		err := ncn.Reboot(t.Context(), n.Site.Host("worker2"), ncn.Spec{Checks: []ncn.Use{{Name: "services"}}})
+		rig.RequireFailedCheck(t, err, "services")
+
+		err = n.Rebuild(ncn.FromBackup(ncn.NoFiles))
+
+		require.NoError(t, err, "the new system need not run the unit")
+	})
+}
+
+// serviceStopper keeps a service stopped from the moment that a baseline has recorded it.
+type serviceStopper struct {
+	lifecycle.Runner
+	service     *fakes.Service
+	hasRecorded atomic.Bool
+}
+
+func (s *serviceStopper) Run(ctx context.Context, node lifecycle.Node, c lifecycle.Command) (lifecycle.Result, error) {
+	if c.Name == "ncn.service-states" && s.hasRecorded.Swap(true) {
+		s.service.Stop()
+	}
+	return s.Runner.Run(ctx, node, c)
 }
 
 func TestOldSystemCannotChooseUnitsOfTheNewOne(t *testing.T) {
