@@ -218,6 +218,23 @@ func TestKeysFollowTheIssuer(t *testing.T) {
 	})
 }
 
+func TestKeysAreNotFetchedThroughAnUnencryptedRedirect(t *testing.T) {
+	keycloak := newIssuer()
+	plain := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		_ = json.NewEncoder(w).Encode(object{"keys": []any{keycloak.key.Public()}})
+	}))
+	defer plain.Close()
+	secure := httptest.NewTLSServer(http.RedirectHandler(plain.URL, http.StatusFound))
+	defer secure.Close()
+	verifier := bearer.New(bearer.Config{
+		Issuers: []string{realm}, Audience: "shasta", Keys: secure.URL, Client: secure.Client(),
+	})
+
+	_, err := verifier.Authorize(keycloak.newRequest(t, nil))
+
+	require.Error(t, err)
+}
+
 func TestIdleServerRefusesAWithdrawnKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		keycloak := newIssuer()

@@ -103,12 +103,24 @@ func (c *keyCache) refreshKeysUnlessRecent(ctx context.Context) {
 	c.current.Store(&keySet{keys, c.lastAttempt})
 }
 
+func checkRedirectIsEncrypted(next *http.Request, earlier []*http.Request) error {
+	const maxRedirects = 10 // as in net/http
+	if next.URL.Scheme != "https" || len(earlier) >= maxRedirects {
+		return errors.New("the redirect is unencrypted or endless")
+	}
+	return nil
+}
+
 func (c *keyCache) fetchKeys(ctx context.Context) (keys []jose.JSONWebKey, err error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, c.url, nil)
 	if err != nil {
 		return nil, err
 	}
-	resp, err := c.client.Do(req)
+	client := *c.client
+	if req.URL.Scheme == "https" && client.CheckRedirect == nil {
+		client.CheckRedirect = checkRedirectIsEncrypted
+	}
+	resp, err := client.Do(req)
 	if err != nil {
 		return nil, err
 	}
