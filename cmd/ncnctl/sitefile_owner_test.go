@@ -74,6 +74,16 @@ func TestSiteFileOfAnotherUserIsNotUsedImplicitly(t *testing.T) {
 	}
 }
 
+func TestInitInTheDirectoryOfAnotherUserSuggestsNamingTheSite(t *testing.T) {
+	useSiteWithProgram(t, "rm site.yaml; chown 65534 .")
+	var out strings.Builder
+
+	code := run(t.Context(), []string{"init", "slurm"}, nil, &out, &out, noEnv)
+
+	require.Equal(t, exitOK, code, out.String())
+	require.Contains(t, out.String(), "ncnctl --site site.yaml doctor")
+}
+
 func TestSiteFileOfAnotherUserIsUsedIfItIsTrusted(t *testing.T) {
 	tests := map[string]struct {
 		args         []string
