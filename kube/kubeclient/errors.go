@@ -57,7 +57,7 @@ func (r request) classifyError(ctx, limited context.Context, trace *requestTrace
 		return r.errorf(lifecycle.Invalid, "%w", err)
 	case oidcLoginExpired.MatchString(text):
 		return r.errorf(lifecycle.Unauthenticated,
-			"the OIDC token has expired; log in again, and make sure that the kubeconfig is writable: %w", err)
+			"the OIDC token has expired; log in again with a writable kubeconfig, and restart this program: %w", err)
 	}
 	return r.errorf(lifecycle.Unavailable, "the API server is unreachable or closed the connection: %w", err)
 }
