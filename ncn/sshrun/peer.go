@@ -51,7 +51,7 @@ func (r *Runner) peerFromNode(ctx context.Context, node lifecycle.Node) (peer, e
 		return peer{}, p.errorf(lifecycle.Invalid, "%q is not an address: must be host, host:port, or an IP address",
 			node.Addr)
 	}
-	if (hasPort || r.cfg.Port != 0) && !isValidPort(p.port) {
+	if isPortGiven := hasPort || r.cfg.Port != 0; isPortGiven && !isValidPort(p.port) {
 		return peer{}, p.errorf(lifecycle.Invalid, "%q has no valid port", node.Addr)
 	}
 	if r.jumpDepth > 0 { // a jump host has no name
