@@ -9,6 +9,7 @@ export DEBIAN_FRONTEND=noninteractive PATH=$PATH:/usr/sbin:/sbin
 
 # Each line has a Debian package and a program that shows whether it is installed.
 wanted='openssh-server sshd
+busybox busybox
 zsh zsh
 fish fish
 tcsh tcsh

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 )
@@ -93,6 +94,7 @@ func (w *workstation) startAgent(t *testing.T) {
 func (w *workstation) run(ctx context.Context, script string) (string, error) {
 	cmd := exec.CommandContext(ctx, "unshare", "--mount", "sh", "-c", workstationShell+script)
 	cmd.Env = w.env
+	cmd.WaitDelay = 10 * time.Second // a proxy that outlives ssh keeps the output open
 	out, err := cmd.CombinedOutput()
 	return string(out), err
 }
@@ -159,9 +161,10 @@ func sshSetups() map[string]sshSetup {
 		"ProxyCommand ssh -W": {
 			script: usual + "alias_bastion; alias_node 'ProxyCommand ssh -W %h:%p bastion'", bastion: forwards,
 		},
+		// The tunnel is one process, because ssh does not end the children of a ProxyCommand.
 		"tunnel program": {script: `use_default_key; known i-0abc >known_hosts
-			echo 'exec 3<>/dev/tcp/127.0.0.1/$PORT; [ "$*" = "root i-0abc 22" ] || exit; cat <&3 & exec cat >&3' >tunnel
-			config 'Host web1' 'HostName i-0abc' 'ProxyCommand bash ~/.ssh/tunnel %r %h %p'`},
+			echo '[ "$*" = "root i-0abc 22" ] && exec busybox nc 127.0.0.1 $PORT' >tunnel
+			config 'Host web1' 'HostName i-0abc' 'ProxyCommand sh ~/.ssh/tunnel %r %h %p'`},
 		"bastion with a password": {
 			script: usual + `alias_bastion "ControlPath $DIR/master" 'ControlMaster auto' 'ControlPersist 120'
 				alias_node 'ProxyCommand ssh -W %h:%p bastion'
