@@ -68,7 +68,6 @@ func (c *coordinator) launchHostRun(ctx context.Context, i int, resume bool) {
 	res := hostResult{host: i, isOpen: true}
 	guard.Go(ctx, "the journal", func() error { // the hooks have their own guard
 		err, isOpen := h.executeToEnd(ctx, resume)
-		c.unreserve(ctx, h.turn)
 		blamed := h.callBlameHook(ctx, hostResult{host: i, err: err, isOpen: isOpen})
 		res = h.attachRun(ctx, blamed)
 		return res.err
@@ -78,8 +77,11 @@ func (c *coordinator) launchHostRun(ctx context.Context, i int, resume bool) {
 	})
 }
 
-// executeToEnd runs the host's plan to its end, unless the rollout is stopped.
+// executeToEnd runs the host's plan to its end, unless the rollout is stopped. It gives up the
+// host's turn, even if the journal panics.
 func (h *hostRun) executeToEnd(ctx context.Context, resume bool) (err error, isOpen bool) {
+	defer h.coord.unreserve(ctx, h.turn)
+
 	h.blockers = h.coord.newBlockers(ctx, h.name)
 	defer h.blockers.Close()
 

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -233,5 +234,37 @@ func TestErrorOfReserveRefusesTheHost(t *testing.T) {
 			require.ErrorContains(t, r.start()(), "no room")
 			require.Zero(t, r.wiped["w001"])
 		})
+	})
+}
+
+// panickingJournal panics when it is asked for records after isBroken was set.
+type panickingJournal struct {
+	journal.Journal
+	isBroken atomic.Bool
+}
+
+func (j *panickingJournal) Records(ctx context.Context, run string) ([]journal.Record, error) {
+	if j.isBroken.Load() {
+		panic("a bug in the journal")
+	}
+	return j.Journal.Records(ctx, run)
+}
+
+// A turn that is never given up keeps its node reserved for as long as the process lives.
+func TestHostGivesUpItsTurnAfterTheJournalPanics(t *testing.T) {
+	withReserver(t, func(t *testing.T, r *reserver) {
+		broken := &panickingJournal{Journal: r.control.Journal}
+		r.control.Journal = broken
+		r.respond = func(context.Context, string) (string, error) { return "", nil }
+		r.rollout.Policy.MaxConcurrent = 1
+		r.rollout.Plan = func(context.Context, string) (*lifecycle.Plan, error) {
+			broken.isBroken.Store(true)
+			return nil, lifecycle.Invalid.Errorf("the host has no role")
+		}
+
+		err := r.start()()
+
+		require.Error(t, err)
+		require.Empty(t, r.turnsAfter(0))
 	})
 }
