@@ -173,7 +173,7 @@ func TestContinueOfANodeSelectsItsFailedRebootAfterPowerOn(t *testing.T) {
 
 // A failed action on a drained node does not disrupt it, so only the cluster shows the cordon.
 func TestNodeNameSelectsTheJobThatHoldsItsLock(t *testing.T) {
-	for _, later := range []string{"step backup ncn-w002", "uncordon ncn-w002"} {
+	for _, later := range []string{"backup ncn-w002", "uncordon ncn-w002"} {
 		t.Run(later, func(t *testing.T) {
 			onCSMCluster(t, fakes.CSM16, func(o operator) {
 				failed := o.failAction("maintain ncn-w002", ncn.Drained, lifecycle.Internal)

@@ -28,7 +28,7 @@ func (*backupsCmd) Help() string {
 		"Neither counts toward the number of backups to keep.\n\n" +
 		"The directories under IN USE were in use or changing while they were copied, and may be inconsistent. " +
 		"-o wide shows the full backup names to use with --from.\n\n" +
-		formatExamples("backups ncn-w001 --verify", "backups ncn-w001 --unpack /tmp/files", "step backup ncn-w001")
+		formatExamples("backups ncn-w001 --verify", "backups ncn-w001 --unpack /tmp/files", "backup ncn-w001")
 }
 
 // backupEntry is a backup, with its verdict if it was verified.
@@ -83,7 +83,7 @@ func (c *backupsCmd) Run(ctx context.Context, a *app, s *sitefile.Site) error {
 	if err != nil {
 		return err
 	}
-	return errorWithAdvice(c.verificationError(entries), a.formatNcnctlCommand("step", "backup", c.Host))
+	return errorWithAdvice(c.verificationError(entries), a.formatNcnctlCommand("backup", c.Host))
 }
 
 // verificationError returns an error if --verify has found an unusable backup, or no files at all.

@@ -122,7 +122,7 @@ func TestDryRunOfABackupPredictsAPartialResult(t *testing.T) {
 	onCSMCluster(t, fakes.CSM16, func(o operator) {
 		o.Machine("ncn-w001").Crash()
 
-		o.expectNoChange(exitPartial, "step backup ncn-w001 ncn-w002 --dry-run")
-		o.expect(exitPartial, "step backup ncn-w001 ncn-w002")
+		o.expectNoChange(exitPartial, "backup ncn-w001 ncn-w002 --dry-run")
+		o.expect(exitPartial, "backup ncn-w001 ncn-w002")
 	})
 }

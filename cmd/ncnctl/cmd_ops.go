@@ -324,8 +324,8 @@ type stepCmd struct {
 	nodeJob
 	actionFlag
 	acceptFlags
-	Path   []string          `help:"backup, wipe: additional path to back up, relative to /. May be repeated."`
-	From   backupsFlag       `placeholder:"NODE=BACKUP" help:"restore, wipe: backup to restore, 'current' or 'none'."`
+	Path   []string          `help:"wipe: additional path to back up, relative to /. May be repeated."`
+	From   backupsFlag       `placeholder:"NODE=BACKUP" help:"wipe: backup to restore, 'current' or 'none'."`
 	Image  imageFlag         `placeholder:"PATH:VERSION" help:"boot-parameters: image to boot next."`
 	Global map[string]string `placeholder:"KEY=VALUE" mapsep:"none" help:"boot-parameters: global BSS meta-data."`
 	Suite  []string          `help:"validate: test suite. May be repeated. Default: the suites of the node's role."`
@@ -341,7 +341,7 @@ func (*stepCmd) Help() string {
 		rows = append(rows, []string{"    " + name, ncn.Op(name).Summary()})
 	}
 	return "Steps:\n\n" + strings.Join(alignColumns(rows, 0), "\n") + "\n\n" + formatExamples(
-		"step backup --all",
+		"step validate --all --once",
 		"step boot-parameters ncn-w001 --image boot-images:IMAGE_ID",
 	) + stopHelp
 }

@@ -41,7 +41,7 @@ func TestUnmountedOrForeignStoreIsRefused(t *testing.T) {
 			dir := loadSite(t, l).File.Backups
 			if knownFrom == "journal" {
 				editSiteFile(t, l, "\nbackupStoreID:", "\n#")
-				requireExit(t, l, exitOK, "step", "backup", "ncn-w001")
+				requireExit(t, l, exitOK, "backup", "ncn-w001")
 			}
 			requireRefusals := func() {
 				require.NotContains(t, requireExit(t, l, exitFailed, "doctor", "--write"), "init-store")
@@ -73,7 +73,7 @@ func TestBackupsCommandMarksPartialBackups(t *testing.T) {
 		o.backUp("ncn-w002")
 		o.turnOff("ncn-w002")
 		o.failJobAt("ncn-w002", "restore", "rebuild ncn-w002 --unreachable ncn-w002")
-		o.expectConfirmed(exitOK, "step backup ncn-w002") // of a node that was not restored
+		o.expectConfirmed(exitOK, "backup ncn-w002") // of a node that was not restored
 
 		code, stdout, _ := o.run("backups", "ncn-w002", "--verify")
 		require.Equal(o.t, exitOK, code)
@@ -93,7 +93,7 @@ func TestDirectoriesInUseAreShownAndTheirRestoreNeedsConsent(t *testing.T) {
 		redis.Stop()
 		require.NoError(o.t, redis.Start())
 
-		code, stdout, progress := o.run("step", "backup", "ncn-w002", "--path", dir)
+		code, stdout, progress := o.run("backup", "ncn-w002", "--path", dir)
 		require.Equal(o.t, exitOK, code)
 		require.Contains(o.t, stdout+progress, "inconsistent: "+dir)
 
@@ -103,7 +103,7 @@ func TestDirectoriesInUseAreShownAndTheirRestoreNeedsConsent(t *testing.T) {
 		require.Regexp(o.t, `"inUse": \[\s*"`+dir+`"`, stdout)
 
 		redis.Stop()
-		advice := o.expectConfirmed(exitRefused, "step restore ncn-w002")
+		advice := o.expectConfirmed(exitRefused, "restore ncn-w002")
 		command := o.findCommand(advice, "inconsistent:"+dir)
 		o.expectConfirmed(exitOK, strings.ReplaceAll(command, "REASON", "checked"))
 	})

@@ -33,7 +33,6 @@ type commands struct {
 	InitStore initStoreCmd `cmd:"" group:"Set up and inspect:" help:"Initialize the backup store of a new site."`
 	Doctor    doctorCmd    `cmd:"" group:"Set up and inspect:" help:"Check services, logins, BMCs and nodes."`
 	Nodes     nodesCmd     `cmd:"" group:"Set up and inspect:" help:"List the nodes, their states and their jobs."`
-	Backups   backupsCmd   `cmd:"" group:"Set up and inspect:" help:"List, verify or unpack the backups of a node."`
 
 	Rebuild  rebuildCmd  `cmd:"" group:"Start a job:" help:"Erase and reinstall nodes, and restore their files."`
 	Reboot   rebootCmd   `cmd:"" group:"Start a job:" help:"Drain and reboot nodes, and return them to service."`
@@ -43,6 +42,10 @@ type commands struct {
 	Crus     crusCmd     `cmd:"" group:"Start a job:" help:"Upgrade compute nodes a few at a time."`
 
 	Unattended unattendedCmd `cmd:"" group:"Start a job:" help:"Reboot or maintain nodes from cron or a systemd timer."`
+
+	Backup  backupCmd  `cmd:"" group:"Back up and restore:" help:"Copy the files of nodes to the backup store."`
+	Backups backupsCmd `cmd:"" group:"Back up and restore:" help:"List, verify or unpack the backups of a node."`
+	Restore restoreCmd `cmd:"" group:"Back up and restore:" help:"Overwrite the files of nodes with a backup."`
 
 	Jobs     jobsCmd     `cmd:"" group:"Follow and control jobs:" help:"List the jobs, newest first."`
 	Show     showCmd     `cmd:"" group:"Follow and control jobs:" help:"Show a job or a node, and what to do next."`
@@ -58,7 +61,7 @@ type commands struct {
 	Uncordon uncordonCmd `cmd:"" group:"Single steps:" help:"Return drained nodes to service."`
 	Unlock   unlockCmd   `cmd:"" group:"Single steps:" help:"Check repaired nodes, and return them to service."`
 	Power    powerCmd    `cmd:"" group:"Single steps:" help:"Turn nodes on or off, or show whether they are on."`
-	Step     stepCmd     `cmd:"" group:"Single steps:" help:"Run one part of a rebuild, such as backup or restore."`
+	Step     stepCmd     `cmd:"" group:"Single steps:" help:"Run one stage of a rebuild, such as wipe or validate."`
 
 	Bootsrv bootsrvCmd `cmd:"" group:"Boot server:" help:"Serve kickstart files, Ignition configs and packages."`
 

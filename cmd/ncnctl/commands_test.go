@@ -144,7 +144,7 @@ func TestCommandsThatUsersOfOtherToolsTry(t *testing.T) {
 			"show " + randomPart:         "show " + id,
 			"nodes --role control-plane": "nodes --role master",
 
-			"step backup --all --role control-plane --dry-run": "step backup --all --role master --dry-run",
+			"backup --all --role control-plane --dry-run": "backup --all --role master --dry-run",
 		}
 		for command, equivalent := range equivalents {
 			want, _ := o.expect(exitOK, equivalent)
@@ -181,7 +181,7 @@ func TestEmptyArgumentIsAUsageError(t *testing.T) {
 	onCSMCluster(t, fakes.CSM16, func(o operator) {
 		commands := []string{
 			"continue", "show", "status", "logs", "cancel --reason test", "move", "nodes --site", "jobs --node",
-			"step backup --all --role",
+			"backup --all --role",
 		}
 		for _, command := range commands {
 			code, _, _ := o.run(append(strings.Fields(command), "")...)
@@ -196,7 +196,7 @@ func TestNodeNameSelectsTheFailedRebuildAfterABackup(t *testing.T) {
 		o.failAt("ncn-w001", "power-on")
 		o.expect(exitFailed, "continue "+id)
 		o.clearFault()
-		o.run("step", "backup", "--all")
+		o.run("backup", "--all")
 
 		for _, command := range []string{"show", "logs"} {
 			stdout, _ := o.expect(exitOK, command+" ncn-w001 -o json")

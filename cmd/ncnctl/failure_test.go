@@ -75,7 +75,7 @@ func listFailureCases() []failureCase {
 		{
 			name: "restore", arrange: failStep("restore"), command: "rebuild" + oneNode,
 			cause: "restore: ", state: "reachable, system awaiting-restore",
-			next: "continue ", alternative: "step restore .*\nstep post-rebuild-kube",
+			next: "continue ", alternative: "restore .*\nstep post-rebuild-kube",
 		},
 		{
 			name: "check", arrange: failCheck(ncn.Return), command: "reboot" + twoNodes,

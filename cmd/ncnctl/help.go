@@ -26,6 +26,8 @@ var commonFlags = map[string]string{
 	"crus":          "partition image max-booting reboot-current dry-run confirm detach",
 	"continue":      "confirm detach",
 	"resume":        "confirm detach",
+	"backup":        "path " + commonJobFlags,
+	"restore":       "from " + commonJobFlags,
 	"drain":         commonJobFlags,
 	"uncordon":      commonJobFlags,
 	"unlock":        commonJobFlags,

@@ -15,7 +15,7 @@ func TestRestartedLabHasNoPartiallyRebuiltNodes(t *testing.T) {
 
 	first := startLab(t, lab.Config{Kubeadm: true, Speed: 300})
 	requireExit(t, first, exitOK, "rebuild", "worker1", "--confirm", "worker1")
-	requireExit(t, first, exitOK, "step", "backup", "worker1")
+	requireExit(t, first, exitOK, "backup", "worker1")
 	require.NoError(t, first.Close())
 
 	// Restart the lab in the directory that the first lab left behind.

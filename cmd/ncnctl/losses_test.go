@@ -285,7 +285,7 @@ func TestPromptStatesTheLossesThatHaveNoID(t *testing.T) {
 			time.Sleep(10 * time.Minute) // until the evicted pods run again
 			requireStates(o, "step wipe ncn-w002", unsaved, unscanned)
 
-			o.expect(exitOK, "step backup ncn-w002")
+			o.expect(exitOK, "backup ncn-w002")
 			o.turnOff("ncn-w002")
 			requireStates(o, "rebuild ncn-w002 --unreachable ncn-w002", unsaved, unscanned, reverted)
 		})

@@ -20,9 +20,9 @@ func TestScheduledRebootOfOneNodeDoesNotPreventBackupsOfTheOthers(t *testing.T) 
 		code, _, stderr := o.run("reboot", "ncn-w002", "--confirm", "ncn-w002", "--detach", "--window", window)
 		require.Equal(o.t, exitOK, code, stderr)
 		reboot := o.newestJob().ID
-		o.expectNoChange(exitDeferred, "step backup --all --role worker --dry-run")
+		o.expectNoChange(exitDeferred, "backup --all --role worker --dry-run")
 
-		_, stderr = o.expect(exitDeferred, "--quiet step backup --all --role worker")
+		_, stderr = o.expect(exitDeferred, "--quiet backup --all --role worker")
 
 		require.Contains(o.t, stderr, "ncn-w002")
 		require.Contains(o.t, stderr, reboot)
@@ -32,7 +32,7 @@ func TestScheduledRebootOfOneNodeDoesNotPreventBackupsOfTheOthers(t *testing.T) 
 		}
 		_, err := o.site.FindBackup(o.t.Context(), "ncn-w002")
 		require.ErrorIs(o.t, err, lifecycle.NotFound)
-		o.expect(exitLocked, "step backup ncn-w002")
+		o.expect(exitLocked, "backup ncn-w002")
 	})
 }
 
@@ -48,7 +48,7 @@ func TestBackupOfAllNodesFinishesAnInterruptedBackupOfOne(t *testing.T) {
 		require.Error(o.t, jobs.Run(ctx, ncn.Spec{Op: ncn.OpBackup, Hosts: []string{"ncn-w001"}}, job.WithID("old")))
 		require.Equal(o.t, job.ActivityInterrupted, o.getJob("old").Activity)
 
-		o.expect(exitOK, "step backup --all --role worker")
+		o.expect(exitOK, "backup --all --role worker")
 
 		require.Equal(o.t, lifecycle.StateDone, o.getJob("old").State)
 	})

@@ -59,7 +59,7 @@ func TestRebootDoesNotJoinLastMonthsJob(t *testing.T) {
 
 func TestBackupFinishesLastMonthsJobAndMakesNewBackups(t *testing.T) {
 	l := startLab(t, lab.Config{Workers: 2})
-	backUp := []string{"step", "backup", "ncn-w001,ncn-w002"}
+	backUp := []string{"backup", "ncn-w001,ncn-w002"}
 	interruptLastMonth(t, l, "backup", backUp...)
 	site := loadSite(t, l).NCN
 	old, err := site.FindBackup(t.Context(), "ncn-w001")

@@ -129,7 +129,7 @@ func listRequests() []request {
 		},
 		{
 			host: master, operation: ncn.Backup, spec: step(ncn.OpBackup),
-			route: "POST /ncn/HOST/backup", command: "step backup", state: ready,
+			route: "POST /ncn/HOST/backup", command: "backup", state: ready,
 		},
 		{
 			host: master, before: drained, operation: ncn.PrepareEtcd, spec: step(ncn.OpPrepareEtcd),
@@ -160,7 +160,7 @@ func listRequests() []request {
 		},
 		{
 			host: worker, before: installed, operation: ncn.Restore, spec: step(ncn.OpRestore),
-			route: "POST /ncn/HOST/restore", command: "step restore", state: cordoned,
+			route: "POST /ncn/HOST/restore", command: "restore", state: cordoned,
 		},
 		{
 			host: worker, before: restored, operation: ncn.PostRebuild, spec: step(ncn.OpPostRebuild),

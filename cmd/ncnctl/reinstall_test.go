@@ -109,7 +109,7 @@ func TestAdviceAsksForTheDisksOfADeadNode(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			onKubeadmCluster(t, withBMCs, func(o operator) {
 				system, _ := o.diskIDs("worker1")
-				o.expect(exitOK, "step backup worker1")
+				o.expect(exitOK, "backup worker1")
 				command := prepareCommand(o)
 				o.turnOff("worker1")
 

@@ -34,7 +34,7 @@ func TestRefusedRebootOffersSSHIfTheBMCIsDead(t *testing.T) {
 
 func TestRebuildRightAfterACrashOffersPowerOn(t *testing.T) {
 	onKubeadmCluster(t, withBMCs, func(o operator) {
-		o.expect(exitOK, "step backup worker1")
+		o.expect(exitOK, "backup worker1")
 		bmc := power.BMC{Host: o.Machine("worker1").BMC()}
 		require.NoError(o.t, power.TurnOff(fakes.AllowUnsafe(o.t.Context()), o.site.Power, bmc))
 

@@ -53,7 +53,7 @@ func TestWorkThatWasNotDoneGetsNoCheckMark(t *testing.T) {
 func TestUnreachableNodeGetsNoCheckMarkForItsBackup(t *testing.T) {
 	atTerminal(t, func(o operator) {
 		systemDisk, _ := o.diskIDs("worker1")
-		o.expect(exitOK, "step backup worker1")
+		o.expect(exitOK, "backup worker1")
 		o.turnOff("worker1")
 
 		s := o.watchScreen(exitOK, "rebuild worker1 --unreachable worker1 --disk "+systemDisk, "worker1")
@@ -65,7 +65,7 @@ func TestUnreachableNodeGetsNoCheckMarkForItsBackup(t *testing.T) {
 
 func TestQuietCommandPrintsNothingOnSuccess(t *testing.T) {
 	commands := []string{
-		"step backup --all", "step backup worker1", "unattended reboot --all", "reboot --all --if reboot-required",
+		"backup --all", "backup worker1", "unattended reboot --all", "reboot --all --if reboot-required",
 	}
 	for _, command := range commands {
 		t.Run(command, func(t *testing.T) {

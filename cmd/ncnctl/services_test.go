@@ -51,12 +51,12 @@ func TestRestorePromptWarnsBeforeReplacingTheDataOfARunningService(t *testing.T)
 				redis := o.Machine("worker1").AddService("redis", "/srv/redis")
 				require.NoError(o.t, redis.SetData("orders"))
 				redis.Stop()
-				o.expect(exitOK, "step backup worker1 --path "+tt.saved)
+				o.expect(exitOK, "backup worker1 --path "+tt.saved)
 				if tt.isRunning {
 					require.NoError(o.t, redis.Start())
 				}
 
-				stderr := o.answer("worker1", exitOK, "step restore worker1")
+				stderr := o.answer("worker1", exitOK, "restore worker1")
 
 				prompt, _, _ := strings.Cut(stderr, "to continue:")
 				if tt.replaced == "" {

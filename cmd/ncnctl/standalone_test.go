@@ -110,7 +110,7 @@ func TestCommandsOnStandaloneHosts(t *testing.T) {
 		"power off host1; reboot host1":                                   1,
 		"power off host1 --force hot; power on host1":                     1,
 		"power cycle host1 -v; show host1; unlock host1 --force spare -v": 1,
-		"step validate --all -v; step backup --all -v; backups host1":     0,
+		"step validate --all -v; backup --all -v; backups host1":          0,
 
 		"reboot --all --detach; pause host1 --reason r; skip JOB host2 --reason r; continue JOB": 2,
 		"reboot --all --detach; cancel JOB --reason r":                                           0,

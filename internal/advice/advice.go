@@ -139,7 +139,7 @@ func Subcommand(op ncn.Op) []string {
 
 	withOwnCommand := []ncn.Op{
 		ncn.OpRebuild, ncn.OpReboot, ncn.OpUpgrade, ncn.OpRollback, ncn.OpMaintain, ncn.OpDrain, ncn.OpUncordon,
-		ncn.OpUnlock,
+		ncn.OpUnlock, ncn.OpBackup, ncn.OpRestore,
 	}
 	if slices.Contains(withOwnCommand, op) {
 		return []string{string(op)}

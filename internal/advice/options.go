@@ -40,20 +40,20 @@ var siteKeys = map[string]string{
 var optionHints = map[string]string{
 	"Consent.Disks":       "to name the disks to erase, use --disk NODE=ID",
 	"Consent.Unreachable": "to rebuild an unreachable node from its last backup, use --unreachable NODE",
-	"CurrentFiles":        "to keep the node's files, run ncnctl step restore NODE --from current",
+	"CurrentFiles":        "to keep the node's files, run ncnctl restore NODE --from current",
 	"NoDrain":             "to leave the pods on the node, use --no-drain",
 	"Rule.Unmanaged":      "to delete unmanaged pods, use --drain-unmanaged NAMESPACE (drain: --unmanaged)",
 	"Spec.Force":          "to force a power command, use --force REASON",
 	"Spec.Image":          "--image sets the image of masters and workers",
 	"Spec.StorageImage":   "--storage-image sets the image of storage nodes",
 	"Spec.WorkerImage":    "--worker-image sets the image of workers",
-	"OpBackup":            "to make a backup, run ncnctl step backup NODE",
+	"OpBackup":            "to make a backup, run ncnctl backup NODE",
 	"OpSetBootParameters": "to set the image, run ncnctl step boot-parameters NODE --image IMAGE",
 	"OpDisarm":            "to disarm the node, run ncnctl step disarm NODE",
 	"OpPowerOff":          "to turn the node off, run ncnctl power off NODE --force REASON",
 	"OpPreRebuild":        "to promote another master, run ncnctl step pre-rebuild NODE",
 	"OpPrepareEtcd":       "to prepare etcd, run ncnctl step etcd-prepare NODE",
-	"OpRestore":           "to restore the node's files, run ncnctl step restore NODE",
+	"OpRestore":           "to restore the node's files, run ncnctl restore NODE",
 	"OpUnlock":            "to force the unlock, run ncnctl unlock NODE --force REASON",
 }
 

@@ -46,7 +46,7 @@ ssh:
 #conditions:
 #  - {name: flagged, run: test -e /run/please-reboot}
 
-# For ncnctl step backup. Create the store with: ncnctl init-store
+# For ncnctl backup. Create the store with: ncnctl init-store
 #backups: backups
 #archive: {paths: {standalone: [/etc/nginx]}}
 

@@ -67,7 +67,7 @@ func (l *databaseLab) refuseUndeclaredDatabases(t *testing.T) {
 func (l *databaseLab) backUpRunningDatabases(t *testing.T) {
 	invocations := l.runOn(t, *l.n1, listInvocations)
 
-	l.runNcnctl(t, "step backup n1")
+	l.runNcnctl(t, "backup n1")
 
 	require.Equal(t, invocations, l.runOn(t, *l.n1, listInvocations), "a database was stopped")
 	l.requireAllOrders(t)
