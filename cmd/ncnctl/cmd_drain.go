@@ -79,7 +79,7 @@ func (d drainFlags) toDrainArgs() (*ncn.DrainArgs, error) {
 
 type drainCmd struct {
 	nodeJob
-	Drain  drainFlags  `embed:""`
+	Drain  drainFlags  `embed:"" prefix:"drain-"`
 	Policy policyFlags `embed:""`
 }
 
@@ -88,7 +88,7 @@ func (*drainCmd) Help() string {
 	return "--dry-run shows which pods would be evicted, and which would block the drain. " +
 		"A drain times out after 15 minutes, unless the site file sets timeouts.drain.\n\n" + formatExamples(
 		"drain ncn-w001 --dry-run",
-		"drain ncn-w001 --delete 'ci=the builds start again'",
+		"drain ncn-w001 --drain-delete 'ci=the builds start again'",
 	) + pauseHelp
 }
 

@@ -35,7 +35,7 @@ func TestDrainFlags(t *testing.T) {
 	})
 
 	t.Run("one flag", func(t *testing.T) {
-		args, err := parseArgs(t, "drain", "ncn-w001", "--grace-period", "5").Drain.Drain.toDrainArgs()
+		args, err := parseArgs(t, "drain", "ncn-w001", "--drain-grace-period", "5").Drain.Drain.toDrainArgs()
 
 		require.NoError(t, err)
 		require.False(t, args.KeepEmptyDir, "one flag leaves the defaults of the others")
@@ -70,14 +70,14 @@ func TestDrainOfRefusedPods(t *testing.T) {
 	require.Equal(t, exitRefused, code, stderr)
 	require.Contains(t, stderr, "default/bare")
 
-	code, stdout, _ = drain("--dry-run", "--keep-empty-dir", "--unmanaged", "default", "-o", "json")
+	code, stdout, _ = drain("--dry-run", "--drain-keep-empty-dir", "--drain-unmanaged", "default", "-o", "json")
 	require.Equal(t, exitRefused, code)
 	var response struct{ Predictions []kube.Prediction }
 	require.NoError(t, json.Unmarshal([]byte(stdout), &response))
 	require.Len(t, response.Predictions[0].RefusedPods(), 1)
 	require.Contains(t, response.Predictions[0].RefusedPods()[0].Reason, "cache")
 
-	code, stdout, _ = drain("--dry-run", "--unmanaged", "default")
+	code, stdout, _ = drain("--dry-run", "--drain-unmanaged", "default")
 	require.Equal(t, exitOK, code)
 	require.Regexp(t, `default/bare: will not be recreated; loses emptyDir data \(cache\)`, stdout)
 	require.Empty(t, l.Cluster().Calls(), "nothing was changed")

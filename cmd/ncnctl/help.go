@@ -37,15 +37,15 @@ var commonFlags = map[string]string{
 	"bootsrv lint":  "root nodes hsm body",
 }
 
-// flagGroups lists the remaining sections of a command's help, in order. Flag names are given
-// without the "drain-" prefix.
+// flagGroups lists the remaining sections of a command's help, in order.
 var flagGroups = []struct{ title, flags string }{
 	{"Installation:", "image configuration storage-configuration docs global"},
 	{"HSM groups:", "starting-label upgrading-label failed-label"},
 	{"Limits:", "max-concurrent max-unavailable max-per-zone failure-budget max-draining max-failed"},
 	{"Rollout:", "order canary wave soak zone-by-zone"},
 	{"Schedule:", "window not-before not-after"},
-	{"Draining:", "no-drain must-finish grace-period keep-empty-dir skip unmanaged delete"},
+	{"Draining:", "no-drain drain-must-finish drain-grace-period drain-keep-empty-dir " +
+		"drain-skip drain-unmanaged drain-delete"},
 	{"Actions and checks:", "action check set suite once"},
 	{"Backup and recovery:", "path unreachable from disk"},
 	{"Safety overrides:", "accept accept-shown waive force"},
@@ -87,7 +87,7 @@ func groupFlags(command *kong.Node) []*kong.Flag {
 	rest := slices.Clone(command.Flags)
 	take := func(names string) (taken []*kong.Flag) {
 		for name := range strings.FieldsSeq(names) {
-			hasName := func(f *kong.Flag) bool { return strings.TrimPrefix(f.Name, "drain-") == name }
+			hasName := func(f *kong.Flag) bool { return f.Name == name }
 			if i := slices.IndexFunc(rest, hasName); i >= 0 {
 				taken = append(taken, rest[i])
 				rest = slices.Delete(rest, i, i+1)

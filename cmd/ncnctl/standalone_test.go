@@ -139,13 +139,13 @@ func TestCommandsOnStandaloneHosts(t *testing.T) {
 
 func TestCommandsThatRefuseStandaloneHosts(t *testing.T) {
 	commands := []string{
-		"rebuild host1", "upgrade host1", "rollback host1", "drain host1", "uncordon host1",
+		"rebuild host1", "upgrade host1", "rollback host1", "drain host1", "uncordon host1", "restore host1",
 		"crus host1 --max-booting 1", "step boot-parameters host1 --image debian/13",
 		"reboot -l pool=web", "reboot host1 --role worker", "reboot host1 --no-drain", "reboot host1 --drain-skip a",
 		"reboot host1 --zone-by-zone", "reboot host1 --max-per-zone 1", "reboot host1 --check new-pods",
 	}
 	for _, step := range stepSubcommandNames() {
-		if step != "backup" && step != "validate" {
+		if step != "validate" {
 			commands = append(commands, "step "+step+" host1")
 		}
 	}
