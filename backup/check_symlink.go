@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/pathtree"
 )
 
 // checkCompletenessAndSymlinks makes the checks that need all entries.
@@ -99,7 +100,7 @@ func (v *tarValidator) isLinkTargetAllowed(e Entry) bool {
 	target = path.Clean(target)
 
 	for _, dir := range v.linksTo {
-		if target == dir || strings.HasPrefix(target, strings.TrimSuffix(dir, "/")+"/") {
+		if pathtree.IsWithin(target, dir) {
 			return true
 		}
 	}

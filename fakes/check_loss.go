@@ -11,6 +11,7 @@ import (
 
 	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/fakes/blockdev"
+	"github.com/ncnkit/lifecycle/internal/pathtree"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -139,7 +140,9 @@ func isSystemDir(dir string) bool {
 		"/boot", "/efi", "/etc", "/run", "/sys", "/tmp", "/usr", "/var/crash", "/var/log", "/var/tmp", "/var/lib/etcd",
 		"/var/lib/kubelet", "/var/lib/containerd", "/var/lib/containers", "/var/lib/docker",
 	}
-	overlaps := func(systemDir string) bool { return isPathUnder(systemDir, dir) || isPathUnder(dir, systemDir) }
+	overlaps := func(systemDir string) bool {
+		return pathtree.IsWithin(dir, systemDir) || pathtree.IsWithin(systemDir, dir)
+	}
 	return slices.ContainsFunc(systemDirs, overlaps)
 }
 
@@ -193,7 +196,8 @@ func (m *Machine) isInBackup(dir string, manifest []byte, mayBeOlder bool) bool 
 	names := m.listRequiredFiles(dir, mayBeOlder)
 	if len(names) == 0 { // a test has mounted a device without creating its mount point
 		_, hasParent := sums[path.Dir(dir)]
-		return hasParent || slices.ContainsFunc(saved.Absent, func(p string) bool { return isPathUnder("/"+p, dir) })
+		containsDir := func(p string) bool { return pathtree.IsWithin(dir, "/"+p) }
+		return hasParent || slices.ContainsFunc(saved.Absent, containsDir)
 	}
 
 	for _, name := range names {

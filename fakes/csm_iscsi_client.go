@@ -11,6 +11,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/fakemodel/simenv"
+	"github.com/ncnkit/lifecycle/internal/pathtree"
 )
 
 // logoutRecord, followed by a worker's name, is the file in which iscsi-change.sh records a logout.
@@ -176,7 +177,7 @@ func (cl *iscsiClient) logIn(target *Machine) {
 // listDisks returns the file "delete" of each disk. A write to that file has removed the disk.
 func (cl *iscsiClient) listDisks(s *iscsiSession) (disks []*File) {
 	for name, f := range cl.system.files {
-		if isPathUnder(s.dir(), name) && strings.HasSuffix(name, "/delete") && len(f.Data) == 0 {
+		if pathtree.IsWithin(name, s.dir()) && strings.HasSuffix(name, "/delete") && len(f.Data) == 0 {
 			disks = append(disks, f)
 		}
 	}
@@ -264,7 +265,7 @@ func (cl *iscsiClient) endSession(id int) (status int, message string) {
 
 	cl.sessions = slices.Delete(cl.sessions, at, at+1)
 	maps.DeleteFunc(cl.system.files, func(name string, _ *File) bool {
-		return isPathUnder(s.dir(), name) || isPathUnder(s.connectionDir(), name)
+		return pathtree.IsWithin(name, s.dir()) || pathtree.IsWithin(name, s.connectionDir())
 	})
 	return 0, ""
 }

@@ -12,6 +12,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/ncnkit/lifecycle/internal/pathtree"
 )
 
 // printChangedFiles simulates changed-files.sh.
@@ -190,7 +192,7 @@ func (m *Machine) applyRestoreStep(step, to, name string, arrived map[string]*Fi
 	case "move":
 		from := path.Join(path.Dir(to), name, path.Base(to))
 		for at, f := range arrived {
-			if isPathUnder(from, at) {
+			if pathtree.IsWithin(at, from) {
 				m.files[to+at[len(from):]] = f
 				m.changed[f] = m.cluster.clock.Now()
 			}

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle/fakes/blockdev"
+	"github.com/ncnkit/lifecycle/internal/pathtree"
 )
 
 // runServicesScript simulates services.sh.
@@ -111,7 +112,7 @@ func (m *Machine) printDataDir(dir string, w io.Writer) {
 
 	for _, disk := range m.devices.Disks {
 		disk.WalkTree(func(d *blockdev.Device) {
-			if d.Mount != "" && isPathUnder(dir, d.Mount) {
+			if d.Mount != "" && pathtree.IsWithin(d.Mount, dir) {
 				fmt.Fprintln(w, "mount", d.Mount)
 			}
 		})
@@ -127,7 +128,7 @@ func (m *Machine) printDataDir(dir string, w io.Writer) {
 // printFileUsers simulates file-users.sh. Redis works in its directory, and keeps no file open.
 func (m *Machine) printFileUsers(paths []string, w io.Writer) {
 	for i, s := range m.services {
-		isInside := func(root string) bool { return isPathUnder(root, s.dir) }
+		isInside := func(root string) bool { return pathtree.IsWithin(s.dir, root) }
 		if s.isRunning && slices.ContainsFunc(paths, isInside) {
 			fmt.Fprintf(w, "%d %s %s/\n", 500+i, s.unit, s.dir)
 		}

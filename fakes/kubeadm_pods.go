@@ -13,6 +13,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/ncnkit/lifecycle/internal/fakemodel/kubemodel"
+	"github.com/ncnkit/lifecycle/internal/pathtree"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -213,7 +214,7 @@ func (p podManifest) listInputFiles() (files []string) {
 
 			name, innermost := flag[1], ""
 			for _, at := range c.Mounts {
-				if isPathUnder(at.Path, flag[1]) && len(at.Path) > len(innermost) {
+				if pathtree.IsWithin(flag[1], at.Path) && len(at.Path) > len(innermost) {
 					name = path.Join(sources[at.Name], at.SubPath, strings.TrimPrefix(flag[1], at.Path))
 					innermost = at.Path
 				}

@@ -12,6 +12,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/fakemodel/cmdline"
 	"github.com/ncnkit/lifecycle/internal/fakemodel/stableid"
+	"github.com/ncnkit/lifecycle/internal/pathtree"
 	"github.com/ncnkit/lifecycle/power"
 )
 
@@ -272,7 +273,7 @@ func (m *Machine) startKernel(params string) {
 // mountMemoryFileSystems drops the files that the previous boot had in memory.
 func (m *Machine) mountMemoryFileSystems() {
 	for name := range m.files {
-		if isPathUnder("/run", name) {
+		if pathtree.IsWithin(name, "/run") {
 			delete(m.files, name)
 		}
 	}

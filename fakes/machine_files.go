@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/pathtree"
 )
 
 // File is a file, directory or symbolic link of a machine. A device has the number 0:0, so a
@@ -191,7 +192,7 @@ func (m *Machine) Remove(name string) error {
 		return &fs.PathError{Op: "remove", Path: name, Err: fs.ErrNotExist}
 	}
 	for other := range m.files {
-		if other != name && isPathUnder(name, other) {
+		if other != name && pathtree.IsWithin(other, name) {
 			return &fs.PathError{Op: "remove", Path: name, Err: fmt.Errorf("directory not empty")}
 		}
 	}
@@ -212,9 +213,10 @@ func (m *Machine) ListPathsUnder(dir string) []string {
 }
 
 func (m *Machine) filesUnder(dir string) []string {
+	dir = path.Clean(dir)
 	var names []string
 	for name := range m.files {
-		if isPathUnder(dir, name) {
+		if pathtree.IsWithin(name, dir) {
 			names = append(names, name)
 		}
 	}
@@ -274,8 +276,8 @@ func (m machineInternals) CreateFile(name string, mode fs.FileMode, truncate boo
 	switch {
 	case name == "/", ok && f.Mode.IsDir():
 		return &fs.PathError{Op: "open", Path: name, Err: syscall.EISDIR}
-	case ok && isPathUnder("/sys", name) && path.Base(name) == "delete": // of a SCSI disk
-	case m.devices.FindDevice(name) != nil || isPathUnder("/proc", name) || isPathUnder("/sys", name):
+	case ok && pathtree.IsWithin(name, "/sys") && path.Base(name) == "delete": // of a SCSI disk
+	case m.devices.FindDevice(name) != nil || pathtree.IsWithin(name, "/proc") || pathtree.IsWithin(name, "/sys"):
 		return &fs.PathError{Op: "open", Path: name, Err: syscall.EACCES}
 	case !ok:
 		m.files[name] = &File{Mode: mode.Perm(), ModTime: m.cluster.clock.Now()}
@@ -343,7 +345,7 @@ func (m machineInternals) Rename(from, to string) error {
 			return &fs.PathError{Op: "rename", Path: to, Err: syscall.EEXIST}
 		}
 	}
-	if from != to && isPathUnder(from, to) {
+	if from != to && pathtree.IsWithin(to, from) {
 		return &fs.PathError{Op: "rename", Path: to, Err: errors.New("cannot move a directory into itself")}
 	}
 
@@ -369,8 +371,4 @@ func (m *Machine) filesChangedAfter(dir string, after time.Time) []string {
 		isChanged := f.ModTime.After(after) || m.changed[f].After(after)
 		return f.Mode.IsDir() || !isChanged
 	})
-}
-
-func isPathUnder(dir, file string) bool {
-	return file == dir || strings.HasPrefix(file, strings.TrimSuffix(path.Clean(dir), "/")+"/")
 }

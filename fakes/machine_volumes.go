@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle/fakes/blockdev"
+	"github.com/ncnkit/lifecycle/internal/pathtree"
 	"github.com/ncnkit/lifecycle/kube"
 )
 
@@ -55,7 +56,7 @@ func (m *Machine) printVolumes(paths []string, w io.Writer) {
 func (m *Machine) describeVolumePath(name string) string {
 	isContent := func(file string) bool {
 		isOwnDir := file == name && m.files[file].Mode.IsDir()
-		return !isOwnDir && !isPathUnder(name+"/lost+found", file)
+		return !isOwnDir && !pathtree.IsWithin(file, name+"/lost+found")
 	}
 
 	switch _, at := m.findMountOf(name); {
@@ -97,7 +98,7 @@ func (m *Machine) findMountOf(name string) (device *blockdev.Device, at string) 
 	for _, disk := range m.devices.Disks {
 		disk.WalkTree(func(d *blockdev.Device) {
 			for _, dir := range []string{d.Mount, d.Bind} {
-				if len(dir) > len(at) && isPathUnder(dir, name) {
+				if len(dir) > len(at) && pathtree.IsWithin(name, dir) {
 					device, at = d, dir
 				}
 			}

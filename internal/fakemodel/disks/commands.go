@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle/fakes/blockdev"
+	"github.com/ncnkit/lifecycle/internal/pathtree"
 )
 
 // Unmount simulates `umount --recursive`. If hasPods is set, the namespaces of pods keep the
@@ -24,7 +25,7 @@ func (s *Set) Unmount(at string, hasPods bool) error {
 	s.walkDevices(func(d *blockdev.Device) {
 		for _, mount := range []*string{&d.Overlay, &d.Bind, &d.Mount} {
 			switch {
-			case *mount == "" || !isPathUnder(at, *mount):
+			case *mount == "" || !pathtree.IsWithin(*mount, at):
 			case mount == &d.Mount && d.Overlay != "":
 				busy = commandErrorf("umount: %s: target is busy.", at)
 			default:
@@ -44,7 +45,7 @@ func (s *Set) Mount(source, at, kind, options string) error {
 	found := false
 	s.walkDevices(func(d *blockdev.Device) {
 		switch {
-		case kind == "overlay" && d.Mount != "" && isPathUnder(d.Mount, upper):
+		case kind == "overlay" && d.Mount != "" && pathtree.IsWithin(upper, d.Mount):
 			d.Overlay = at
 			found = true
 		case kind != "overlay" && d.Name == source:
@@ -271,8 +272,3 @@ func commandErrorf(format string, args ...any) error {
 type commandError string
 
 func (e commandError) Error() string { return string(e) }
-
-// isPathUnder reports whether file is dir, or below it.
-func isPathUnder(dir, file string) bool {
-	return file == dir || strings.HasPrefix(file, strings.TrimSuffix(path.Clean(dir), "/")+"/")
-}

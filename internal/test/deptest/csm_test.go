@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"mvdan.cc/sh/v3/syntax"
 
-	"github.com/ncnkit/lifecycle/internal/test/deptest"
+	"github.com/ncnkit/lifecycle/internal/pathtree"
 )
 
 // CSM support is a plug-in, so only the comments of package ncn may mention CSM's components.
@@ -136,12 +136,12 @@ func TestCSMIsAPlugIn(t *testing.T) {
 		if imported == module+"/ncn/internal/scriptdir" { // only reads embedded files
 			continue
 		}
-		require.False(t, deptest.IsUnder(imported, module+"/ncn/internal"), "ncn/csm imports %s", imported)
+		require.False(t, pathtree.IsWithin(imported, module+"/ncn/internal"), "ncn/csm imports %s", imported)
 	}
 
 	require.NotEmpty(t, all["ncn"].Deps)
 	for name, p := range all {
-		if name == "ncn" || deptest.IsUnder(name, "ncn/internal") {
+		if name == "ncn" || pathtree.IsWithin(name, "ncn/internal") {
 			require.Empty(t, p.DepsUnder(module+"/bss"), name)
 			require.Empty(t, p.DepsUnder(module+"/ncn/csm"), name)
 		}

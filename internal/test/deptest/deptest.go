@@ -11,7 +11,8 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"strings"
+
+	"github.com/ncnkit/lifecycle/internal/pathtree"
 )
 
 // Package is a Go package with its imports.
@@ -63,9 +64,6 @@ func DependOnTree(root string) error {
 // DepsUnder returns the dependencies of p that equal, or are below, one of the prefixes.
 func (p Package) DepsUnder(prefixes ...string) []string {
 	return slices.DeleteFunc(slices.Clone(p.Deps), func(dep string) bool {
-		return !slices.ContainsFunc(prefixes, func(prefix string) bool { return IsUnder(dep, prefix) })
+		return !slices.ContainsFunc(prefixes, func(prefix string) bool { return pathtree.IsWithin(dep, prefix) })
 	})
 }
-
-// IsUnder reports whether an import path is prefix, or below it.
-func IsUnder(path, prefix string) bool { return path == prefix || strings.HasPrefix(path, prefix+"/") }

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/ncnkit/lifecycle/internal/pathtree"
 )
 
 // This file parses the lines of mounts.sh output that do not describe mounts.
@@ -98,7 +100,7 @@ func (l detailListing) describe(d *Device) details {
 		found.hasKnownVolumes = group == "-" || l.hasAllVolumesOf(group, len(d.Children) > 0)
 	}
 	for _, v := range l.volumes[volumeGroupOf(d.Name)] {
-		if d.Type == "lvm" && isWithin(volumeNameOf(d.Name), v.fullName()) {
+		if d.Type == "lvm" && pathtree.IsWithin(volumeNameOf(d.Name), v.fullName()) {
 			found.volume = v
 		}
 	}

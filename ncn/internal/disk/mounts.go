@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/pathtree"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
@@ -41,19 +42,16 @@ var stateDirs = []string{
 	"/var/lib/lifecycle",
 }
 
-func isWithin(name, dir string) bool {
-	return strings.HasPrefix(name+"/", strings.TrimSuffix(dir, "/")+"/")
-}
-
 // HasOnlyState reports whether the mount holds state of the old installation, and no other data.
 func (m Mount) HasOnlyState() bool {
-	return slices.ContainsFunc(stateDirs, func(dir string) bool { return isWithin(m.Target, dir) })
+	return slices.ContainsFunc(stateDirs, func(dir string) bool { return pathtree.IsWithin(m.Target, dir) })
 }
 
 // HasStateAndData reports whether the mount is a parent of a state directory, as /var is, and so
 // may hold both state and data.
 func (m Mount) HasStateAndData() bool {
-	return !m.HasOnlyState() && slices.ContainsFunc(stateDirs, func(dir string) bool { return isWithin(dir, m.Target) })
+	isOnMount := func(dir string) bool { return pathtree.IsWithin(dir, m.Target) }
+	return !m.HasOnlyState() && slices.ContainsFunc(stateDirs, isOnMount)
 }
 
 // IsData reports whether the mount holds only data, so that a new installation can reuse it.
@@ -63,7 +61,8 @@ func (m Mount) IsData() bool { return !m.HasOnlyState() && !m.HasStateAndData() 
 func (m Mount) isTransient() bool {
 	isPodVolume := strings.Contains(m.Target, "/pods/") && strings.Contains(m.Target, "/volume")
 	isPluginMount := strings.Contains(m.Target, "/plugins/kubernetes.io/")
-	hasTransientTarget := isPodVolume || isPluginMount || isWithin(m.Target, "/run") || isWithin(m.Target, "/media")
+	hasTransientTarget := isPodVolume || isPluginMount ||
+		pathtree.IsWithin(m.Target, "/run") || pathtree.IsWithin(m.Target, "/media")
 	return !m.inFstab && hasTransientTarget
 }
 

@@ -16,6 +16,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/pathtree"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 )
 
@@ -99,7 +100,8 @@ func (s Set) Paths(classes ...Class) (all []string) {
 
 // Restores reports whether a restore of the set creates a file or a directory.
 func (s Set) Restores(name string) bool {
-	return slices.ContainsFunc(s.Paths(Own, Default, Dir), func(saved string) bool { return isUnder("/"+saved, name) })
+	isInside := func(saved string) bool { return pathtree.IsWithin("/"+saved, name) }
+	return slices.ContainsFunc(s.Paths(Own, Default, Dir), isInside)
 }
 
 // FirstDifference returns a file that the two sets classify differently, or "".
@@ -343,7 +345,7 @@ func (s *search) listConfiguration(ctx context.Context, source string, isReadOnl
 		return []string{source}
 	case configDir.MatchString(source):
 		return s.listTree(ctx, source)
-	case isReadOnly || !isUnder(source, "/var"):
+	case isReadOnly || !pathtree.IsWithin(source, "/var"):
 		return slices.DeleteFunc(slices.Clone(e.children), func(name string) bool { return !looksLikeConfig(name) })
 	}
 	return nil
@@ -382,7 +384,7 @@ func (s *search) keepEarlierFiles(ctx context.Context) {
 func (s *search) keepRequiredPaths(ctx context.Context, p pod) {
 	for _, v := range p.Spec.Volumes {
 		name := path.Clean(v.HostPath.Path)
-		isLog := isUnder(name, "/var/log") || path.Ext(name) == ".log"
+		isLog := pathtree.IsWithin(name, "/var/log") || path.Ext(name) == ".log"
 		isOwnLog := isLog && !p.isReadOnly(v.Name)
 		switch {
 		case v.HostPath.Type == "Directory":

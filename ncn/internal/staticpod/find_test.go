@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/pathtree"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 )
 
@@ -67,7 +68,8 @@ func newShell(t *testing.T, files tree) shell {
 
 func (s shell) find(ctx context.Context, earlier Set) (Set, error) {
 	m := machine.Machine{Node: lifecycle.Node{Name: "m1", Role: lifecycle.Master}, Exec: s}
-	return Find(ctx, Query{Machine: m, Earlier: earlier, Covers: func(p string) bool { return isUnder(p, "/covered") }})
+	covers := func(p string) bool { return pathtree.IsWithin(p, "/covered") }
+	return Find(ctx, Query{Machine: m, Earlier: earlier, Covers: covers})
 }
 
 // podMounting returns a pod manifest with a hostPath volume for each path.

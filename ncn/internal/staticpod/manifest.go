@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/ncnkit/lifecycle/internal/pathtree"
 )
 
 // pod holds the manifest fields that can reference files.
@@ -65,7 +67,7 @@ func (c container) hostPath(name string) (onHost string, isMounted bool) {
 	onHost = name
 	longest := 0
 	for _, m := range c.Mounts {
-		if target := path.Clean(m.Path); m.source != "" && isUnder(name, target) && len(target) > longest {
+		if target := path.Clean(m.Path); m.source != "" && pathtree.IsWithin(name, target) && len(target) > longest {
 			onHost = path.Join(m.source, strings.TrimPrefix(name, target))
 			longest = len(target)
 		}

@@ -48,10 +48,6 @@ var (
 	configName = regexp.MustCompile(`(\.(conf|cfg|cnf|ya?ml|toml|ini|env|sh|pem|crt|key)|config(\.json)?)$`)
 )
 
-func isUnder(name, dir string) bool {
-	return strings.HasPrefix(name+"/", strings.TrimSuffix(dir, "/")+"/")
-}
-
 // isSupplied reports whether kubeadm or the new installation creates the file.
 func (s *search) isSupplied(name string) bool {
 	isCertificate := func(dir string) bool { return certificate.MatchString(strings.TrimPrefix(name, dir+"/")) }

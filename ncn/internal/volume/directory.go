@@ -13,6 +13,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/jobscope"
+	"github.com/ncnkit/lifecycle/internal/pathtree"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/staticpod"
 )
@@ -103,7 +104,7 @@ func listPodDirectories(pods []kube.Pod) (dirs []Volume) {
 			continue
 		}
 		for _, name := range p.HostPaths {
-			if isWithin(name, rookDir) {
+			if pathtree.IsWithin(name, rookDir) {
 				dirs = append(dirs, newStoreDirectory(rookDir, "Rook"))
 				continue
 			}
@@ -183,7 +184,7 @@ func holdsNoData(name string) bool {
 	if findInnermost(trees, name) != "" || name == "/var/lib/etcd" || name == "/var/lib/spire" {
 		return true
 	}
-	if isWithin(name, "/etc") {
+	if pathtree.IsWithin(name, "/etc") {
 		return staticpod.IsCreatedByInstallation(name)
 	}
 	return isSystemPath(name)

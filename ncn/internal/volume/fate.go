@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ncnkit/lifecycle/internal/pathtree"
 	"github.com/ncnkit/lifecycle/ncn/internal/disk"
 )
 
@@ -75,7 +76,7 @@ func (v Volume) describeLossOfFiles(f Fate) (loss, remedy string) {
 	if v.state == stateUnknown {
 		v.mounts = f.recordedMountPoints()
 		v.nested = slices.DeleteFunc(slices.Clone(v.mounts), func(target string) bool {
-			return !isWithin(target, v.path)
+			return !pathtree.IsWithin(target, v.path)
 		})
 	}
 
@@ -176,7 +177,7 @@ func (f Fate) keeps(name, mountPoint string) bool {
 // isSkippedByRestore reports whether a path is beneath a data mount of a kept disk.
 func (f Fate) isSkippedByRestore(name string) bool {
 	return slices.ContainsFunc(f.Mounts, func(m disk.Mount) bool {
-		return isWithin(name, m.Target) && m.IsData() && !m.IsOn(f.Erased)
+		return pathtree.IsWithin(name, m.Target) && m.IsData() && !m.IsOn(f.Erased)
 	})
 }
 

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/pathtree"
 	"github.com/ncnkit/lifecycle/kube"
 )
 
@@ -14,7 +15,7 @@ import (
 // moment.
 func CheckUnused(ctx context.Context, q Query, paths []string, needsCordon bool) error {
 	overlaps := func(dir string) bool {
-		isNested := func(name string) bool { return isWithin(name, dir) || isWithin(dir, name) }
+		isNested := func(name string) bool { return pathtree.IsWithin(name, dir) || pathtree.IsWithin(dir, name) }
 		return dir != "" && slices.ContainsFunc(paths, isNested)
 	}
 	volumes, err := Find(ctx, q)
@@ -95,7 +96,7 @@ func findMounted(p kube.Pod, volumes []Volume, overlaps func(dir string) bool) s
 
 // findUsers returns those of the pods that belong in [Volume.Users].
 func (v Volume) findUsers(pods []kube.Pod) (users []kube.Pod) {
-	isInVolume := func(dir string) bool { return v.path != "" && isWithin(dir, v.path) }
+	isInVolume := func(dir string) bool { return v.path != "" && pathtree.IsWithin(dir, v.path) }
 	for _, p := range pods {
 		if p.Node == "" || p.IsFinished() || p.IsMirror() || isNodeAgent(p) {
 			continue

@@ -9,6 +9,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/output"
+	"github.com/ncnkit/lifecycle/internal/pathtree"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 )
 
@@ -95,7 +96,7 @@ func parseLocations(listing string, expected int) (found []location) {
 				targets = append(targets, m.target)
 			}
 		case "link":
-			if !isWithin(rest, "/dev") {
+			if !pathtree.IsWithin(rest, "/dev") {
 				links = append(links, rest)
 			}
 		case stateAbsent, stateEmpty, stateData, stateDevice, stateSpecial:
@@ -104,7 +105,7 @@ func parseLocations(listing string, expected int) (found []location) {
 				l.mount = mounts[findInnermost(targets, rest)]
 			}
 			l.nested = slices.DeleteFunc(slices.Clone(targets), func(target string) bool {
-				isNested := target != rest && isWithin(target, rest)
+				isNested := target != rest && pathtree.IsWithin(target, rest)
 				return !isNested || mounts[target].isVolatile() || mounts[target].isRemote()
 			})
 			found = append(found, l)

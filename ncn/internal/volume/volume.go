@@ -15,6 +15,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/jobscope"
+	"github.com/ncnkit/lifecycle/internal/pathtree"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/disk"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
@@ -254,7 +255,7 @@ func newVolume(meta kube.Meta, pv persistentVolume, n node) Volume {
 	if v.driver == "" {
 		v.path = path.Join("/", cmp.Or(spec.Local.Path, spec.HostPath.Path))
 	}
-	if v.driver != "" || spec.VolumeMode == "Block" || isWithin(v.path, "/dev") {
+	if v.driver != "" || spec.VolumeMode == "Block" || pathtree.IsWithin(v.path, "/dev") {
 		v.state = stateDevice
 	}
 	return v
@@ -287,14 +288,10 @@ func (v Volume) isDevice(d *disk.Device) bool {
 	return d.Type == "lvm" && found && !strings.HasSuffix(group, "-")
 }
 
-func isWithin(name, dir string) bool {
-	return strings.HasPrefix(name+"/", strings.TrimSuffix(dir, "/")+"/")
-}
-
 // findInnermost returns the longest of the directories that contain name, or "".
 func findInnermost(dirs []string, name string) (found string) {
 	for _, dir := range dirs {
-		if isWithin(name, dir) && len(dir) > len(found) {
+		if pathtree.IsWithin(name, dir) && len(dir) > len(found) {
 			found = dir
 		}
 	}
