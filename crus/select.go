@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/printable"
 )
 
 // Selection lists the nodes of a session, grouped by condition. It is stored in the journal along
@@ -156,7 +157,7 @@ func (s Spec) checkExpected(nodes []string) error {
 	if s.ExpectedNodes == nil || len(added) == 0 {
 		return nil
 	}
-	return lifecycle.Conflict.Errorf("the session would now also boot %s: preview it again", abbreviateList(added))
+	return lifecycle.Conflict.Errorf("the session would now also boot %s: preview it again", printable.JoinNames(added))
 }
 
 func (s Selection) hasCurrentNode() bool {
@@ -171,10 +172,10 @@ func (s Selection) nothingToUpgradeError() error {
 	}
 	var remedies []string
 	if dead := nodes[Dead]; len(dead) > 0 {
-		remedies = append(remedies, "repair "+abbreviateList(dead))
+		remedies = append(remedies, "repair "+printable.JoinNames(dead))
 	}
 	if asleep := nodes[Asleep]; len(asleep) > 0 {
-		remedies = append(remedies, "wake "+abbreviateList(asleep))
+		remedies = append(remedies, "wake "+printable.JoinNames(asleep))
 	}
 	return lifecycle.Precondition.Errorf("no node can be upgraded, because all selected nodes are dead or asleep: %s",
 		strings.Join(remedies, ", or "))

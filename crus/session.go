@@ -11,6 +11,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/clock"
 	"github.com/ncnkit/lifecycle/internal/guard"
+	"github.com/ncnkit/lifecycle/internal/printable"
 	"github.com/ncnkit/lifecycle/internal/randid"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
@@ -115,7 +116,7 @@ func describeNodes(nodes []job.HostStatus, outcome string) string {
 	if len(nodes) == 1 {
 		noun = "node"
 	}
-	return fmt.Sprintf("%d %s %s: %s", len(nodes), noun, outcome, abbreviateList(texts))
+	return fmt.Sprintf("%d %s %s: %s", len(nodes), noun, outcome, printable.JoinNames(texts))
 }
 
 // Unwrap returns Err.
@@ -308,12 +309,4 @@ func (s Session) missingTransportName() string {
 		return "Groups"
 	}
 	return ""
-}
-
-// abbreviateList joins the first few items of a list and counts the rest.
-func abbreviateList(list []string) string {
-	if len(list) <= 4 {
-		return strings.Join(list, ", ")
-	}
-	return fmt.Sprintf("%s and %d more", strings.Join(list[:3], ", "), len(list)-3)
 }

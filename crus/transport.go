@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle/crus/internal/slots"
+	"github.com/ncnkit/lifecycle/internal/printable"
 )
 
 // Groups manages named groups of nodes. Implementations must be safe for concurrent use, and return
@@ -56,7 +57,8 @@ type UncoveredError struct {
 }
 
 func (e *UncoveredError) Error() string {
-	return fmt.Sprintf("the template %s does not cover %s: add them to a boot set", e.Template, abbreviateList(e.Nodes))
+	return fmt.Sprintf("the template %s does not cover %s: add them to a boot set",
+		e.Template, printable.JoinNames(e.Nodes))
 }
 
 // BootTraits describes a [Boot].

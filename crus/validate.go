@@ -8,6 +8,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/clock"
+	"github.com/ncnkit/lifecycle/internal/printable"
 )
 
 // validateAndReadNodes validates the Spec against the site and returns the states of its nodes.
@@ -45,7 +46,7 @@ func (s Session) validateAndReadNodes(ctx context.Context) ([]Node, error) {
 	}
 	if len(unknown) > 0 {
 		problems.addProblem(field, fmt.Sprintf("the workload manager does not know %s: remove them from the selection",
-			abbreviateList(unknown)))
+			printable.JoinNames(unknown)))
 	}
 
 	if err := s.validateTemplate(ctx, nodes, problems); err != nil {

@@ -3,15 +3,14 @@ package job
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"slices"
-	"strings"
 	"sync"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/internal/guard"
 	"github.com/ncnkit/lifecycle/internal/jobscope"
+	"github.com/ncnkit/lifecycle/internal/printable"
 	"github.com/ncnkit/lifecycle/internal/scheduler"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
@@ -187,16 +186,7 @@ func (pv *previewer) findRefusal(p Preview) error {
 	if len(left) == 0 {
 		return pv.prediction.Blocker
 	}
-	return lifecycle.Precondition.Errorf("the job would not start %s: %s", abbreviateNames(left), p.Schedule.Reason)
-}
-
-func abbreviateNames(all []string) string {
-	const maxNames = 4
-	names := strings.Join(all[:min(len(all), maxNames)], ", ")
-	if len(all) > maxNames {
-		names += fmt.Sprintf(" and %d more", len(all)-maxNames)
-	}
-	return names
+	return lifecycle.Precondition.Errorf("the job would not start %s: %s", printable.JoinNames(left), p.Schedule.Reason)
 }
 
 // admitRollout returns the rollout that Submit would record, or the refusal of Submit.

@@ -12,6 +12,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/clock"
 	"github.com/ncnkit/lifecycle/internal/guard"
+	"github.com/ncnkit/lifecycle/internal/printable"
 	"github.com/ncnkit/lifecycle/internal/randid"
 	"github.com/ncnkit/lifecycle/internal/scheduler"
 )
@@ -175,7 +176,7 @@ func (s *Service) Run(ctx context.Context, spec Spec, opts ...Option) error {
 	}
 	if len(oldHosts) > 0 {
 		return lifecycle.Incomplete.Errorf("the request has finished the interrupted job %s, whose work on %s "+
-			"is too old to count; repeat the request to start a new job", id, abbreviateNames(oldHosts))
+			"is too old to count; repeat the request to start a new job", id, printable.JoinNames(oldHosts))
 	}
 	return nil
 }
@@ -233,7 +234,7 @@ func (s *Service) continueEarlierJob(
 	wouldMislead := !req.awaitsResult && kind.isTooLateToJoin != nil
 	mayFinishOldJob := !wouldMislead && !kind.erases(req.spec)
 	if len(oldHosts) > 0 && !mayFinishOldJob {
-		return nil, newOldJobError(earlier, "its work on "+abbreviateNames(oldHosts)+" is too old to count")
+		return nil, newOldJobError(earlier, "its work on "+printable.JoinNames(oldHosts)+" is too old to count")
 	}
 
 	if isContinuedByRetry(earlier) {

@@ -8,10 +8,10 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/printable"
 )
 
 // ValidateArgs configures the validation of a node.
@@ -165,12 +165,7 @@ func (e *ValidationError) Error() string {
 		}
 	}
 
-	const maxShown = 5
-	for i, t := range failed {
-		if i == maxShown {
-			parts = append(parts, fmt.Sprintf("and %d more", len(failed)-maxShown))
-			break
-		}
+	for _, t := range failed {
 		parts = append(parts, t.Title+": "+t.Message)
 	}
 
@@ -189,7 +184,7 @@ func (e *ValidationError) Error() string {
 			break
 		}
 	}
-	return head + ": " + strings.Join(parts, "; ") + advice
+	return head + ": " + printable.JoinReasons(parts) + advice
 }
 
 // Unwrap returns the errors of the suites.

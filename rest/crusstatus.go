@@ -5,10 +5,10 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/crus"
+	"github.com/ncnkit/lifecycle/internal/printable"
 	"github.com/ncnkit/lifecycle/job"
 )
 
@@ -173,11 +173,8 @@ func filterHosts(nodes []job.HostStatus, keep func(job.HostStatus) bool) []job.H
 // describeFailures names the first few nodes with their failures and counts the rest.
 func describeFailures(nodes []job.HostStatus) string {
 	var texts []string
-	for i, h := range nodes {
-		if i == 3 && len(nodes) > 4 {
-			return fmt.Sprintf("%s and %d more", strings.Join(texts, ", "), len(nodes)-i)
-		}
+	for _, h := range nodes {
 		texts = append(texts, h.Name+" ("+h.Message+")")
 	}
-	return strings.Join(texts, ", ")
+	return printable.JoinNames(texts)
 }

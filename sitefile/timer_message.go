@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/printable"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -66,10 +67,10 @@ func (c TimerCall) describeWork(done []string) string {
 		if c.Operation == string(ncn.OpMaintain) {
 			verb = "Maintained "
 		}
-		sentences = append(sentences, verb+abbreviateNodes(done)+".")
+		sentences = append(sentences, verb+printable.JoinNames(done)+".")
 	}
 	if len(c.Result.Unlocked) > 0 {
-		sentences = append(sentences, "Returned "+abbreviateNodes(c.Result.Unlocked)+" to service.")
+		sentences = append(sentences, "Returned "+printable.JoinNames(c.Result.Unlocked)+" to service.")
 	}
 	return strings.Join(sentences, " ")
 }
@@ -94,15 +95,7 @@ func DescribeWaiting(nodes []ncn.WaitingNode) string {
 	if len(nodes) == 1 {
 		return "1 node is still waiting: " + names[0] + "."
 	}
-	return fmt.Sprintf("%d nodes are still waiting: %s.", len(nodes), abbreviateNodes(names))
-}
-
-func abbreviateNodes(names []string) string {
-	const maxNames = 3
-	if len(names) <= maxNames {
-		return strings.Join(names, ", ")
-	}
-	return fmt.Sprintf("%s and %d more", strings.Join(names[:maxNames], ", "), len(names)-maxNames)
+	return fmt.Sprintf("%d nodes are still waiting: %s.", len(nodes), printable.JoinNames(names))
 }
 
 // shortenCause returns a cause as one short line. It cuts the middle, because the beginning names

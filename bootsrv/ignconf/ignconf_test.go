@@ -198,7 +198,7 @@ func TestCompileRefusesInvalidConfigs(t *testing.T) {
 		},
 		"many errors": {
 			file: "a.ign",
-			data: `{"ignition":{"version":"3.0.0"},"storage":{"files":[{"path":"a"},{"path":"b"},{"path":"c"},{"path":"d"},{"path":"e"}]}}`,
+			data: `{"ignition":{"version":"3.0.0"},"storage":{"files":[{"path":"a"},{"path":"b"},{"path":"c"},{"path":"d"},{"path":"e"},{"path":"f"},{"path":"g"}]}}`,
 			want: "; and 2 more",
 		},
 		"no Butane":          {file: "a.bu", want: "a.bu is refused: it is empty"},

@@ -48,24 +48,16 @@ func formatReportEntry(e report.Entry) string {
 // errorFromReport returns an error with the first fatal entries of a parser's report, or else err.
 // It returns nil if there are neither.
 func errorFromReport(r report.Report, err error) error {
-	const shown = 3
 	var lines []string
-	more := 0
 	for _, e := range r.Entries {
-		switch {
-		case !e.Kind.IsFatal():
-		case len(lines) < shown:
+		if e.Kind.IsFatal() {
 			lines = append(lines, formatReportEntry(e))
-		default:
-			more++
 		}
 	}
 
 	switch {
-	case more > 0:
-		return fmt.Errorf("%s; and %d more", strings.Join(lines, "; "), more)
 	case len(lines) > 0:
-		return errors.New(strings.Join(lines, "; "))
+		return errors.New(printable.JoinReasons(lines))
 	case err == nil:
 		return nil
 	case errors.Is(err, ignerrors.ErrUnknownVersion), errors.Is(err, ignerrors.ErrInvalidVersion):

@@ -10,6 +10,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/advice"
+	"github.com/ncnkit/lifecycle/internal/printable"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -154,7 +155,7 @@ func (a *app) describeReopening(s job.Status) string {
 // printReopening says which job is reopened, and which nodes it may still erase.
 func (a *app) printReopening(ctx context.Context, s job.Status, consent map[string]ncn.Consent) {
 	a.stderr.printf("Job %s (%s of %s) ended at %s in state %s.", s.ID,
-		s.Operation, joinFirstNames(jobNodeNames(s)), formatTime(s.Updated), s.State)
+		s.Operation, printable.JoinNames(jobNodeNames(s)), formatTime(s.Updated), s.State)
 	spec, err := job.SpecOf[ncn.Spec](s)
 	if err != nil {
 		return

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/crus"
+	"github.com/ncnkit/lifecycle/internal/printable"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/sitefile"
 )
@@ -123,7 +124,7 @@ func (c *crusCmd) printUpgradePreview(w *console, selection crus.Selection) {
 	} else {
 		image := cmp.Or(c.Image, "the configured image")
 		w.printf("Reboot %s into %s, at most %d at a time: %s",
-			formatComputeNodes(len(nodes)), image, c.MaxBooting, joinFirstNames(nodes))
+			formatComputeNodes(len(nodes)), image, c.MaxBooting, printable.JoinNames(nodes))
 		c.printOrderAndLimits(w, selection)
 		w.printf("Do not resume a drained node in Slurm: its reboot could kill a new job.")
 	}
@@ -178,7 +179,7 @@ func printExceptions(w *console, exceptions []crus.Exception) {
 		for _, e := range groups[summary] {
 			names = append(names, e.Node)
 		}
-		w.printf("%d of the nodes: %s: %s", len(names), summary, joinFirstNames(names))
+		w.printf("%d of the nodes: %s: %s", len(names), summary, printable.JoinNames(names))
 		for _, e := range groups[summary] {
 			w.printField("  "+e.Node, e.Detail)
 		}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/advice"
+	"github.com/ncnkit/lifecycle/internal/printable"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/ncn/csm"
@@ -217,7 +218,7 @@ func (a *app) unhealthyNodesError(results []doctorCheck, nodes []lifecycle.Node)
 		return nil
 	}
 
-	err := fmt.Errorf("%d of %d nodes are unhealthy: %s", len(unhealthy), len(nodes), joinFirstNames(unhealthy))
+	err := fmt.Errorf("%d of %d nodes are unhealthy: %s", len(unhealthy), len(nodes), printable.JoinNames(unhealthy))
 	const maxAdvised = 3
 	return errorWithAdvice(err, next[:min(len(next), maxAdvised)]...)
 }
@@ -242,7 +243,7 @@ func (a *app) missingPrerequisitesError(gates []doctorCheck, nodes []lifecycle.N
 	}
 
 	err := fmt.Errorf("%d of %d nodes are missing a prerequisite: %s", len(affected), len(nodes),
-		joinFirstNames(affected))
+		printable.JoinNames(affected))
 	return &commandError{err: err, help: advice.NextRetry(a.formatOriginalCommand(), afterFixingCause)}
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/advice"
+	"github.com/ncnkit/lifecycle/internal/printable"
 	"github.com/ncnkit/lifecycle/ncn/sshrun"
 	"github.com/ncnkit/lifecycle/sitefile"
 )
@@ -99,6 +100,6 @@ func (c *doctorCmd) trustHostKeys(ctx context.Context, a *app, s *sitefile.Site,
 		}
 		names = append(names, h.node)
 	}
-	a.stderr.printf("Saved the host keys of %s.", joinFirstNames(names))
+	a.stderr.printf("Saved the host keys of %s.", printable.JoinNames(names))
 	return nil
 }

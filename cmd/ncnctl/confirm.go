@@ -9,6 +9,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/advice"
+	"github.com/ncnkit/lifecycle/internal/printable"
 )
 
 // confirmFlag is embedded by the commands that prompt for confirmation.
@@ -41,7 +42,7 @@ func (a *app) askConfirmation(ctx context.Context, flag confirmFlag, request str
 		return nil
 	}
 	err := lifecycle.Invalid.Errorf("%q does not confirm the command, which is for %s (%s)",
-		strings.Join(answers, ","), joinFirstNames(hosts), a.formatClusterAndCount(hosts))
+		strings.Join(answers, ","), printable.JoinNames(hosts), a.formatClusterAndCount(hosts))
 	return &commandError{err: err, help: advice.NextRetry(a.formatCommandWithout(nil), "after checking the nodes")}
 }
 

@@ -7,6 +7,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/advice"
+	"github.com/ncnkit/lifecycle/internal/printable"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -73,7 +74,7 @@ func withCancelAdvice(s job.Status) job.Status {
 	}
 	cancel := job.Advice{Remedy: job.RemedyCancel, Reason: "to cancel the job", Alternative: true}
 	if nodes := listDisruptedNodes(s); len(nodes) > 0 {
-		cancel.Reason += " and leave " + joinFirstNames(nodes) + " unfinished"
+		cancel.Reason += " and leave " + printable.JoinNames(nodes) + " unfinished"
 	}
 	s.Advice = append(slices.Clone(s.Advice), cancel)
 	return s

@@ -108,15 +108,6 @@ func firstLine(s string) string {
 	return line
 }
 
-// joinFirstNames returns the first names, and the number of the others.
-func joinFirstNames(names []string) string {
-	const most = 4
-	if len(names) <= most {
-		return strings.Join(names, ", ")
-	}
-	return fmt.Sprintf("%s and %d more", strings.Join(names[:most], ", "), len(names)-most)
-}
-
 func formatTime(t time.Time) string {
 	if t.IsZero() {
 		return "-"

@@ -10,6 +10,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/advice"
+	"github.com/ncnkit/lifecycle/internal/printable"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -195,6 +196,6 @@ func (a *app) printDrainedNodes(s job.Status) {
 	case len(nodes) == 1:
 		a.stderr.printf("%s is drained.", nodes[0])
 	case len(nodes) > 1:
-		a.stderr.printf("%s are drained.", joinFirstNames(nodes))
+		a.stderr.printf("%s are drained.", printable.JoinNames(nodes))
 	}
 }

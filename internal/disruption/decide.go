@@ -4,7 +4,8 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"strings"
+
+	"github.com/ncnkit/lifecycle/internal/printable"
 )
 
 // Limits are the policy limits that apply to a reservation. Each includes the reservation's own
@@ -233,13 +234,9 @@ func (s Subject) String() string {
 }
 
 func describe(nodes []Subject) string {
-	const maxNamed = 5
 	var names []string
-	for _, s := range nodes[:min(len(nodes), maxNamed)] {
+	for _, s := range nodes {
 		names = append(names, s.String())
 	}
-	if more := len(nodes) - maxNamed; more > 0 {
-		names = append(names, fmt.Sprintf("and %d more", more))
-	}
-	return strings.Join(names, ", ")
+	return printable.JoinNames(names)
 }

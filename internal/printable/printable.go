@@ -1,4 +1,5 @@
-// Package printable makes text from nodes, BMCs and services safe for terminals, logs and errors.
+// Package printable makes text from nodes, BMCs and services safe for terminals, logs and errors,
+// and shortens long lists.
 package printable
 
 import (

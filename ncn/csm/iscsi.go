@@ -9,6 +9,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/jobscope"
+	"github.com/ncnkit/lifecycle/internal/printable"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -102,7 +103,7 @@ func (p *plugin) checkISCSIClientsCanFailOver(ctx context.Context, t ncn.Task) e
 	}
 	if unreachable := view.describeUnreachableClients(replies); len(unreachable) > 0 {
 		return lifecycle.Precondition.Errorf("iSCSI clients may depend on the worker but do not respond to SSH from "+
-			"a master: %s; %s", joinReasons(unreachable), adviceForClients)
+			"a master: %s; %s", printable.JoinReasons(unreachable), adviceForClients)
 	}
 
 	var refusals []string
@@ -113,7 +114,7 @@ func (p *plugin) checkISCSIClientsCanFailOver(ctx context.Context, t ncn.Task) e
 	}
 	if len(refusals) > 0 {
 		return lifecycle.Precondition.Errorf("iSCSI clients would lose their root file systems with the worker: %s; "+
-			"see iscsiadm -m session and multipath -ll there; %s", joinReasons(refusals), adviceForClients)
+			"see iscsiadm -m session and multipath -ll there; %s", printable.JoinReasons(refusals), adviceForClients)
 	}
 	return nil
 }
@@ -267,12 +268,12 @@ func (c *sessionChange) evaluate(
 	needsUnreachable := len(unreachable) > 0 && isPartOfInstall
 	isBlocked := len(failed) > 0 || needsUnreachable
 	if isBlocked && !isWaived(t, waiveISCSIClients) {
-		return false, joinReasons(left) + "; " + adviceForClients, nil
+		return false, printable.JoinReasons(left) + "; " + adviceForClients, nil
 	}
 
 	message := fmt.Sprintf("nodes that have confirmed: %d%s", len(c.done), note)
 	if len(left) > 0 {
-		message += "; left out: " + joinReasons(left)
+		message += "; left out: " + printable.JoinReasons(left)
 	}
 	lifecycle.SetStepMessage(ctx, message)
 	return true, "", nil

@@ -18,6 +18,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/guard"
 	"github.com/ncnkit/lifecycle/internal/nodelist"
+	"github.com/ncnkit/lifecycle/internal/printable"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -354,11 +355,11 @@ func listOtherSchedulableWorkers(ctx context.Context, pull nexusPull, nodes []ku
 		}
 		return nil, lifecycle.Unavailable.Errorf(
 			"no other worker can take Nexus while %s is down (%s); return one to service first", pull.Name,
-			cmp.Or(joinReasons(unschedulable), "none is in Kubernetes"))
+			cmp.Or(printable.JoinReasons(unschedulable), "none is in Kubernetes"))
 	}
 
 	if len(unschedulable) > 0 {
-		pull.notifyProgress(ctx, "skipping unschedulable workers: "+joinReasons(unschedulable))
+		pull.notifyProgress(ctx, "skipping unschedulable workers: "+printable.JoinReasons(unschedulable))
 	}
 	return workers, nil
 }

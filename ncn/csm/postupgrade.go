@@ -13,6 +13,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/internal/nodelist"
+	"github.com/ncnkit/lifecycle/internal/printable"
 	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -146,7 +147,7 @@ func (p *plugin) checkClassOnOneRelease(ctx context.Context, t ncn.Task) error {
 
 	var descriptions []string
 	for _, release := range slices.Sorted(maps.Keys(nodesByRelease)) {
-		descriptions = append(descriptions, release+" on "+joinReasons(nodesByRelease[release]))
+		descriptions = append(descriptions, release+" on "+printable.JoinReasons(nodesByRelease[release]))
 	}
 	if len(releasesOfJob) == 1 {
 		return ncn.NotNeeded.Errorf(

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/printable"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -71,7 +72,7 @@ func areProjectorsRunning(list []Projector, node string) (ok bool, reason string
 			problems = append(problems, fmt.Sprintf("projector %s is %q", projector.Pod, projector.State))
 		}
 	}
-	return len(problems) == 0, joinReasons(problems)
+	return len(problems) == 0, printable.JoinReasons(problems)
 }
 
 func (p *plugin) requestProjector(ctx context.Context, node string) error {

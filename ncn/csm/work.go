@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
@@ -144,13 +143,4 @@ func afterBoot(check func(context.Context) error) func(context.Context) error {
 		}
 		return check(ctx)
 	}
-}
-
-// joinReasons joins the first five reasons into one line and counts the rest.
-func joinReasons(reasons []string) string {
-	const shown = 5
-	if n := len(reasons) - shown; n > 0 {
-		reasons = append(reasons[:shown:shown], fmt.Sprintf("and %d more", n))
-	}
-	return strings.Join(reasons, "; ")
 }

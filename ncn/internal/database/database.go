@@ -63,15 +63,6 @@ func waitUntil(ctx context.Context, o options, what, hint string, cond condition
 	return err
 }
 
-// joinReasons joins the first five reasons into one line and counts the rest.
-func joinReasons(reasons []string) string {
-	const shown = 5
-	if n := len(reasons) - shown; n > 0 {
-		reasons = append(reasons[:shown:shown], fmt.Sprintf("and %d more", n))
-	}
-	return strings.Join(reasons, "; ")
-}
-
 // isPodHealthy reports whether a pod is running, ready and not being deleted. Otherwise, why names
 // the pod and its problem.
 func isPodHealthy(p kube.Pod) (ok bool, why string) {

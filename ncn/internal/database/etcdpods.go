@@ -11,6 +11,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/jobscope"
+	"github.com/ncnkit/lifecycle/internal/printable"
 	"github.com/ncnkit/lifecycle/kube"
 )
 
@@ -79,7 +80,7 @@ func checkEtcdPods(ctx context.Context, api kube.API, o options) (ok bool, why s
 			problems = append(problems, fmt.Sprintf("EtcdCluster %s has %d of %d pods running", c.Name, n, size))
 		}
 	}
-	return len(problems) == 0, joinReasons(problems), nil
+	return len(problems) == 0, printable.JoinReasons(problems), nil
 }
 
 type etcdPodsByCluster map[string][]kube.Pod

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/printable"
 	"github.com/ncnkit/lifecycle/kube"
 )
 
@@ -93,7 +94,7 @@ func (s switchover) requestAndCheckSwitchovers(ctx context.Context) (bool, strin
 			pending = append(pending, c.String()+": "+why)
 		}
 	}
-	return len(pending) == 0, joinReasons(pending), nil
+	return len(pending) == 0, printable.JoinReasons(pending), nil
 }
 
 // requestSwitchover requests a switchover unless one is pending and returns the reason to wait.
