@@ -724,6 +724,22 @@ func TestBackupIsOfferedBeforeTheFilesOfTheNewSystem(t *testing.T) {
 		})
 	})
 
+	t.Run("after a long outage of the controller", func(t *testing.T) {
+		rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+			redis := addDeclaredRedis(t, n.Site, n.Machine, redisDir)
+			n.KillJobAfter("disarm", n.Spec())
+			time.Sleep(8 * time.Hour) // the new system runs without its files
+			redis.Stop()
+			n.RestartController()
+
+			require.Error(t, n.ContinueJob(), "the resumed run must not replace the new files by itself")
+			rig.RequireConsentError(t, n.ContinueJob(), "backup")
+			require.NoError(t, n.FollowAdvice())
+
+			requireServes(t, redis, orders)
+		})
+	})
+
 	t.Run("after a nightly backup", func(t *testing.T) {
 		rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 			redis := addDeclaredRedis(t, n.Site, n.Machine, redisDir)
