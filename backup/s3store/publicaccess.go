@@ -110,7 +110,6 @@ func (s *Store) probeUnsignedRead(ctx context.Context, key string) (denied bool,
 
 // readWithoutCredentials returns an error if anyone can read the probe object.
 func (s *Store) readWithoutCredentials(ctx context.Context, probe string) (denied bool, err error) {
-
 	unsigned := func(o *s3.Options) { o.Credentials = nil }
 	out, err := s.client.GetObject(ctx, &s3.GetObjectInput{Bucket: &s.cfg.Bucket, Key: &probe}, unsigned)
 	if err == nil {
