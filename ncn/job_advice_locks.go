@@ -185,15 +185,17 @@ func (b batch) specForUnstartedNodes(s job.Status) Spec {
 // adviseOtherDisruptions returns advice on ending the disruptions that made an ended job wait in
 // vain, or caused its refusal.
 func (b batch) adviseOtherDisruptions(ctx context.Context, s job.Status) []job.Advice {
-	isInTheWay := func(lock MaintenanceLock) bool { return lock.Job != s.ID && lock.State != LockSkipped }
 	if refusal, isRefused := errors.AsType[*DisruptionLimitError](s.Err()); isRefused {
-		isInTheWay = func(lock MaintenanceLock) bool {
-			return slices.ContainsFunc(refusal.Locks, func(old MaintenanceLock) bool { return old.Node == lock.Node })
-		}
-	} else if !b.mayWaitForOtherDisruptions(s) {
+		return b.adviseOnLocks(ctx, refusal.includes)
+	}
+	if !b.mayWaitForOtherDisruptions(s) {
 		return nil
 	}
+	return b.adviseOnLocks(ctx, func(lock MaintenanceLock) bool { return lock.Job != s.ID && lock.State != LockSkipped })
+}
 
+// adviseOnLocks returns advice on ending the selected locks and drains.
+func (b batch) adviseOnLocks(ctx context.Context, isInTheWay func(MaintenanceLock) bool) []job.Advice {
 	var all adviceList
 	table, _ := b.site.readCurrentLockTable(ctx) // the job's error names the nodes
 	for _, lock := range describeLockTable(table) {

@@ -30,7 +30,7 @@ func (b batch) autoUnlockIfDue(ctx context.Context, t *turn, stuck []disruption.
 			continue
 		}
 		if err := b.site.autoUnlock(ctx, lock, nil); err != nil && t.autoUnlockErr == nil {
-			t.autoUnlockErr = fmt.Errorf("%s cannot return to service (%s)", lock.Node, lifecycle.CauseText(err))
+			t.autoUnlockErr = errCannotReturn(lock.Node, err)
 		}
 	}
 
@@ -40,6 +40,10 @@ func (b batch) autoUnlockIfDue(ctx context.Context, t *turn, stuck []disruption.
 	}
 	t.nextAutoUnlock = time.Now().Add(pause)
 	return true
+}
+
+func errCannotReturn(node string, cause error) error {
+	return fmt.Errorf("%s cannot return to service (%s)", node, lifecycle.CauseText(cause))
 }
 
 // autoUnlock runs an unlock job on a node whose checks pass now. It runs each check once

@@ -29,10 +29,12 @@ type PreviewDetails struct {
 	Etcd    *Tolerance `json:"etcd,omitempty"`
 	Ceph    *Tolerance `json:"ceph,omitempty"`
 	// Advice lists ways to resolve a refusal that needs an operator's decision, lossless ones
-	// first. The operator must replace its placeholders ID and REASON.
+	// first. The operator must replace its placeholders ID and REASON. For a
+	// [DisruptionLimitError], it lists ways to end the other disruptions.
 	Advice []job.Advice `json:"advice,omitempty"`
 
-	halt error // why deferrals would halt the job
+	halt   error // why deferrals would halt the job
+	noTurn error // why the job would be refused instead of waiting for a node's turn
 }
 
 // Tolerance is how many more masters or storage nodes can fail, at least: now, and at the worst
@@ -132,6 +134,10 @@ func (s *Site) buildDetails(ctx context.Context, b batch, report job.ReportPlan)
 	details := &PreviewDetails{Op: spec.Op, Nodes: b.predictTurns(ctx, reporting.previewNodes(ctx))}
 	details.Nodes, details.halt = b.predictDeferrals(ctx, details.Nodes)
 	details.Advice = b.adviseRequest(ctx, details.Nodes)
+	if n, isRefused := b.findNodeWithoutTurn(details.Nodes); isRefused {
+		details.noTurn = lifecycle.Wrap(n.Blocked, n.Node)
+		details.Advice = b.adviseOnLocks(ctx, n.Blocked.includes)
+	}
 
 	for _, a := range b.selection.Actions {
 		if a.Phase.runsOncePerJob() && !spec.Waive.hasWaiver(a.Name) {

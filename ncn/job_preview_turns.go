@@ -3,6 +3,7 @@ package ncn
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -75,9 +76,9 @@ func (b batch) predictTurns(ctx context.Context, nodes []NodePreview) []NodePrev
 		return nodes
 	}
 
-	ends := map[string]func() bool{}
+	checkEnds := map[string]func() error{}
 	for _, lock := range table.Locks {
-		ends[lock.Node] = sync.OnceValue(func() bool { return b.wouldEndLock(ctx, lock) })
+		checkEnds[lock.Node] = sync.OnceValue(func() error { return b.checkWouldEndLock(ctx, lock) })
 	}
 
 	return mapParallel(nodes, func(n NodePreview) NodePreview {
@@ -86,8 +87,11 @@ func (b batch) predictTurns(ctx context.Context, nodes []NodePreview) []NodePrev
 		}
 		_ = guard.Call("the planning", func() error { // after a panic, the preview stays as planned
 			verdict := b.predictVerdict(ctx, table, n.Node)
-			stays := func(lock disruption.Lock) bool { return lock.End == disruption.Drained || !ends[lock.Node]() }
-			if slices.ContainsFunc(verdict.Stuck, stays) {
+			stays := func(l disruption.Lock) bool { return l.End == disruption.Drained || checkEnds[l.Node]() != nil }
+			if i := slices.IndexFunc(verdict.Stuck, stays); i >= 0 {
+				if lock := verdict.Stuck[i]; lock.End != disruption.Drained {
+					verdict.Reason += "; " + checkEnds[lock.Node]().Error()
+				}
 				n.Blocked = newDisruptionLimitError(verdict)
 			} else {
 				n.WaitReason = verdict.Reason
@@ -140,17 +144,22 @@ func (s *Site) readCurrentLockTable(ctx context.Context) (disruption.Table, erro
 	return table, err
 }
 
-// wouldEndLock reports whether the job would get past an abandoned lock: the lock does not count,
-// belongs to one of the job's nodes, or can be released automatically.
-func (b batch) wouldEndLock(ctx context.Context, lock disruption.Lock) bool {
+// checkWouldEndLock returns nil if the job would get past an abandoned lock: the lock does not
+// count, belongs to one of the job's nodes, or can be released automatically.
+func (b batch) checkWouldEndLock(ctx context.Context, lock disruption.Lock) error {
 	if lock.End == disruption.Drained {
-		return false
+		return fmt.Errorf("%s is drained", lock.Node)
 	}
 	if b.site.isSkippedInJob(ctx, lock) {
 		lock.End = disruption.Skipped
 	}
-	return !lock.Counts() || slices.Contains(hostsOf(b.members), lock.Node) ||
-		b.site.checkCanAutoUnlock(ctx, lock, nil) == nil
+	if !lock.Counts() || slices.Contains(hostsOf(b.members), lock.Node) {
+		return nil
+	}
+	if err := b.site.checkCanAutoUnlock(ctx, lock, nil); err != nil {
+		return errCannotReturn(lock.Node, err)
+	}
+	return nil
 }
 
 // checkHasRoom returns Precondition if a reboot of the node would wait for a job, or would be
@@ -162,12 +171,13 @@ func checkHasRoom(ctx context.Context, site *Site, node lifecycle.Node) error {
 		return lifecycle.Precondition.Errorf("job %s is working on the node", holder.Job)
 	}
 
+	stays := func(lock disruption.Lock) bool { return b.checkWouldEndLock(ctx, lock) != nil }
 	switch verdict := b.predictVerdict(ctx, table, node.Name); {
 	case err != nil && newFencedSite(site).readNodeHealth(ctx, node) != nodeDown:
 		return err
 	case verdict.Stuck == nil && verdict.Reason != "":
 		return lifecycle.Precondition.Errorf("%s", verdict.Reason)
-	case slices.ContainsFunc(verdict.Stuck, func(lock disruption.Lock) bool { return !b.wouldEndLock(ctx, lock) }):
+	case slices.ContainsFunc(verdict.Stuck, stays):
 		return newDisruptionLimitError(verdict)
 	}
 	return nil

@@ -1,8 +1,10 @@
 package ncn
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/job"
@@ -37,7 +39,19 @@ func (d *PreviewDetails) judge(dryRun job.Status) error {
 		}
 	}
 	dryRun.Hosts = slices.DeleteFunc(slices.Clone(dryRun.Hosts), func(h job.HostStatus) bool { return isEarly[h.Name] })
-	return dryRun.Err()
+	return cmp.Or(d.noTurn, dryRun.Err())
+}
+
+// findNodeWithoutTurn returns a blocked node that the job would not wait for, unless a node has an
+// error of its own. The block may be gone by the time that a scheduled job starts.
+func (b batch) findNodeWithoutTurn(nodes []NodePreview) (_ NodePreview, ok bool) {
+	isScheduled := len(b.spec.Policy.Windows) > 0 || b.spec.Policy.NotBefore.After(time.Now())
+	hasOtherError := slices.ContainsFunc(nodes, func(n NodePreview) bool { return n.Err != nil })
+	i := slices.IndexFunc(nodes, func(n NodePreview) bool { return n.Blocked != nil })
+	if i < 0 || isScheduled || hasOtherError || b.waitsForAbandonedLocks() {
+		return NodePreview{}, false
+	}
+	return nodes[i], true
 }
 
 // findBlocker returns the reason why the job could not finish, or nil: a disruption that an

@@ -242,6 +242,10 @@ func (e *DisruptionLimitError) Error() string {
 // Unwrap returns Precondition.
 func (*DisruptionLimitError) Unwrap() error { return lifecycle.Precondition }
 
+func (e *DisruptionLimitError) includes(lock MaintenanceLock) bool {
+	return slices.ContainsFunc(e.Locks, func(own MaintenanceLock) bool { return own.Node == lock.Node })
+}
+
 func newDisruptionLimitError(v disruption.Verdict) *DisruptionLimitError {
 	refusal := &DisruptionLimitError{Reason: v.Reason, Setting: v.Setting}
 	for _, lock := range v.Stuck {

@@ -32,6 +32,9 @@ type blocker struct {
 // the error message that follows. verdict may be nil.
 func printBlockers(w *console, r jobReview, verdict error) {
 	for _, b := range listBlockers(r.Preview, verdict) {
+		if b.effect == wouldNotStart && !r.isDryRun { // a job that cannot wait has been refused already
+			b.effect = blockedForNow
+		}
 		switch {
 		case !b.isVerdict:
 			w.printf("%s: %s: %s", b.effect, strings.Join(b.nodes, ", "), b.cause)
@@ -71,6 +74,9 @@ func listBlockers(p job.Preview, verdict error) (all blockerList) {
 	if details := ncn.PreviewDetailsOf(p); details != nil {
 		for _, n := range details.Nodes {
 			nodeErrs[n.Node] = n.Err
+			if slices.Contains(p.Schedule.NotStarted, n.Node) { // the schedule has the cause
+				n.Blocked = nil
+			}
 			all.addNode(n, verdict)
 		}
 	}

@@ -95,8 +95,8 @@ func listFailureCases() []failureCase {
 		},
 		{
 			name: "another job's node", arrange: failFirmware, command: "reboot ncn-w002 --confirm lab:1",
-			cause: "limit of unavailable", state: `ncn-w002 .*in service\.$`,
-			next: "continue .*\ncontinue ", alternative: none,
+			cause: "limit of unavailable.* ncn-w001 cannot return to service", state: `ncn-w002 .*in service\.$`,
+			next: "continue .*\nreboot ", alternative: none,
 		},
 		{
 			name: "drain",

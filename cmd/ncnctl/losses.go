@@ -60,6 +60,12 @@ func (a *app) refusalWithAdvice(p job.Preview) error {
 	}
 
 	e := &commandError{err: p.Err(), nodes: details.Nodes}
+	if errors.As(e.err, new(*ncn.DisruptionLimitError)) && len(details.Advice) > 0 { // the advice is for other nodes
+		e.help = a.renderAdvice(job.Status{Advice: details.Advice})
+		e.help.Next = append(e.help.Next, advice.Command{Line: a.formatCommandWithout(nil)})
+		return e
+	}
+
 	e.help = advice.RenderRefusal(details.Advice, a.formatNcnctlCommand, func(consent ...string) string {
 		replaced := []string{"--unreachable", "--from", "--disk", "--accept", "--accept-shown", "--waive"}
 		return a.formatCommandWithout(replaced, consent...)
