@@ -55,6 +55,9 @@ func (a *app) runRequest(ctx context.Context, flags jobFlags, review func(*job.S
 	if len(r.skipped) > 0 && repeatsOpenJob(ctx, jobs, r) {
 		r.skipped = nil
 	}
+	if err := a.checkNotOnlyOwnNode(r); err != nil {
+		return err
+	}
 	a.warnOfLockedNodes(ctx, r.skipped)
 
 	switch {
@@ -89,6 +92,24 @@ func (a *app) runRequest(ctx context.Context, flags jobFlags, review func(*job.S
 		}
 		return func() error { return a.reportJobResult(ctx, jobs, id, err) }
 	})
+}
+
+// checkNotOnlyOwnNode refuses to restart nothing but the node that ncnctl runs on, unless a server
+// on another node could take the job. The job would stay open, and block the node's backups. A
+// rebuild is accepted, because it needs "ncnctl move" in any case.
+func (a *app) checkNotOnlyOwnNode(r jobReview) error {
+	spec, _ := r.Spec.(ncn.Spec)
+	nodes := r.affectedNodes()
+	if len(nodes) != 1 || spec.Op.Erases() || a.site.File.JournalEtcd != nil {
+		return nil
+	}
+
+	if err := a.site.NCN.CheckNotLocal(spec.Op, nodes[0]); err != nil {
+		move := a.suggest("move", "NODE")
+		move.Remark = "replace NODE; then repeat the command there"
+		return &commandError{err: err, help: advice.Text{Next: []advice.Command{move}}}
+	}
+	return nil
 }
 
 // finishInterruptedBackups runs the interrupted backup jobs that share a node with a requested
