@@ -5,6 +5,7 @@ import (
 	"errors"
 	"regexp"
 	"slices"
+	"strconv"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/kube"
@@ -12,8 +13,8 @@ import (
 )
 
 // deniedUser finds the user in an RBAC denial, which is the only place where every Kubernetes
-// version names it. It matches only names that need no quotes in a shell.
-var deniedUser = regexp.MustCompile(`User "([\w:@./-]+)" cannot create`)
+// version names it. The name is quoted as in Go.
+var deniedUser = regexp.MustCompile(`User (".+?") cannot create`)
 
 // checkProbePod returns a warning with the commands that enable the check new-pods, if the cluster
 // refuses its pod.
@@ -39,12 +40,14 @@ func checkProbePod(ctx context.Context, s *ncn.Site, nodes []lifecycle.Node) err
 			"create its namespace with `kubectl apply -f deploy/clusterrole.yaml`")
 	}
 
-	user := "USER"
-	if match := deniedUser.FindStringSubmatch(err.Error()); match != nil {
-		user = match[1]
+	problem := "maintain cannot check that a node can start pods: " + formatCause(err, nodes[i].Name)
+	match := deniedUser.FindStringSubmatch(err.Error())
+	if match == nil { // admission control, which runs only after RBAC has allowed the pod
+		return doctorWarning(problem + ". To enable the check, exempt the namespace lifecycle-probe from that rule.")
 	}
-	return doctorWarning("maintain cannot check that a node can start pods: " + formatCause(err, nodes[i].Name) +
-		". To enable the check, run `kubectl apply -f deploy/clusterrole.yaml` and " +
-		"`kubectl -n lifecycle-probe create rolebinding lifecycle-probe --role lifecycle-probe --user " + user + "` " +
-		"as an administrator. If an admission policy refuses the pod, exempt that namespace from it.")
+
+	user, _ := strconv.Unquote(match[1])
+	return doctorWarning(problem + ". To enable the check, run `kubectl apply -f deploy/clusterrole.yaml` and " +
+		"`kubectl -n lifecycle-probe create rolebinding lifecycle-probe --role lifecycle-probe --user " +
+		shellJoin([]string{user}) + "` as an administrator.")
 }

@@ -34,6 +34,31 @@ func TestDoctorPrintsTheGuidesCommandsThatEnableTheProbe(t *testing.T) {
 	})
 }
 
+func TestDoctorSuggestsARoleBindingOnlyForAnRBACDenial(t *testing.T) {
+	tests := map[string]struct{ denial, wantUser string }{
+		"quota":            {denial: `pods "probe" is forbidden: exceeded quota: none, requested: pods=1`},
+		"admission policy": {denial: `pods "probe" is forbidden: ValidatingAdmissionPolicy 'images' denied request`},
+		"user with special characters": {
+			denial:   `pods is forbidden: User "CORP\\ops team" cannot create resource "pods"`,
+			wantUser: `'CORP\ops team'`,
+		},
+	}
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			onPlainCluster(t, sixNodes, func(o operator) {
+				o.failCalls(fakes.KubeCreatePod, lifecycle.Denied.Errorf("%s", tt.denial))
+
+				stdout, _ := o.expectNoChange(exitOK, "doctor")
+
+				require.Contains(o.t, stdout, tt.denial)
+				_, rest, _ := strings.Cut(stdout, "--user ")
+				user, _, _ := strings.Cut(rest, "`")
+				require.Equal(o.t, tt.wantUser, user)
+			})
+		})
+	}
+}
+
 func TestMaintainWarnsIfItCannotProbe(t *testing.T) {
 	onPlainCluster(t, fakes.Layout{Kubeadm: true, NoBMC: true, Masters: 3, Workers: 3}, func(o operator) {
 		permitted, _ := o.expectNoChange(exitOK, "maintain worker1 --action p --dry-run")
