@@ -59,9 +59,12 @@ func (b Backup) locateChanges(ctx context.Context, changed []string) (dirs []str
 		name = path.Join("/", name)
 		hasLostDefault := !isDir && slices.ContainsFunc(defaults, func(p string) bool { return isBeneath(p, name) })
 		if !b.IsScheduled || !isBeneath(name, extra...) || isBeneath(name, defaults...) || hasLostDefault {
-			return nil, lifecycle.Precondition.Errorf("files such as %s changed while they were read; "+
-				"stop what writes them first (on a storage node: systemctl stop ceph.target)",
-				printable.SanitizeLine(name, 200))
+			advice := "stop what writes them first"
+			if b.Machine.Node.Role == lifecycle.Storage && isBeneath(name, defaults...) {
+				advice += " (systemctl stop ceph.target)"
+			}
+			return nil, lifecycle.Precondition.Errorf("files such as %s changed while they were read; %s",
+				printable.SanitizeLine(name, 200), advice)
 		}
 
 		if !isDir && isBeneath(path.Dir(name), extra...) {

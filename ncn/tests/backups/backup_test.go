@@ -372,7 +372,19 @@ func TestBackupOfFilesInUse(t *testing.T) {
 
 				require.ErrorIs(t, err, lifecycle.Incomplete)
 				require.ErrorContains(t, err, "stop what writes them first")
+				require.NotContains(t, err.Error(), "ceph", "a worker does not run Ceph")
 			})
 		})
 	}
+}
+
+func TestBackupOfCephFilesInUseSuggestsStoppingCeph(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		site := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Storage: 3}).Site()
+		site.Exec = failingTarRunner{site.Exec, "tar: var/lib/ceph/x: file changed as we read it\n"}
+
+		err := ncn.Backup(t.Context(), site.Host("ncn-s001"))
+
+		require.ErrorContains(t, err, "systemctl stop ceph.target")
+	})
 }
