@@ -170,7 +170,10 @@ func (e *ConsentError) describeBackups() string {
 	if len(shown) == 0 {
 		return e.Backup.Reason + ", and a storage node needs one; put a copy into the backup store"
 	}
-	return e.Backup.Reason + "; choose the files for the node: " + strings.Join(shown, ", ")
+	if slices.Equal(shown, []string{NoFiles}) {
+		return fmt.Sprintf("%s; to continue without its files, choose the backup %q", e.Backup.Reason, NoFiles)
+	}
+	return e.Backup.Reason + "; choose the files to restore: " + strings.Join(shown, ", ")
 }
 
 func (e *ConsentError) describeLosses() string {

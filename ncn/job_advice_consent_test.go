@@ -51,3 +51,9 @@ func TestAdviceThatLosesDataIsOnlyAnAlternative(t *testing.T) {
 		})
 	}
 }
+
+func TestRefusalWithoutABackupSaysWhatNoneMeans(t *testing.T) {
+	refusal := &ConsentError{Backup: &Choice{Reason: "the node has no backup", Candidates: []string{NoFiles}}}
+
+	require.ErrorContains(t, refusal, "without its files")
+}
