@@ -727,6 +727,22 @@ func TestAHandshakeThatHangsIsUnavailable(t *testing.T) {
 	})
 }
 
+// A proxy or a forwarded port accepts the connection even if the machine behind it is down.
+func TestConnectionThatEndsBeforeTheLoginIsExplained(t *testing.T) {
+	known := filepath.Join(t.TempDir(), "known_hosts")
+	r := sshrun.New(sshrun.Config{Signers: []ssh.Signer{keyFromSeed(t, "us")}, KnownHosts: known,
+		Dial: func(context.Context, string, string) (net.Conn, error) {
+			near, _ := memPipe()
+			return readEOFConn{near}, nil
+		}})
+	defer r.Close()
+
+	_, err := r.Run(t.Context(), lifecycle.Node{Name: "ncn-w001"}, newCommand("x"))
+
+	require.ErrorIs(t, err, lifecycle.Unavailable)
+	require.ErrorContains(t, err, "check that the machine is up")
+}
+
 // A connection that opens no session is replaced.
 func TestAPeerThatOpensNoSession(t *testing.T) {
 	runInSynctest(t, &testServer{session: succeedAfter(0)}, func(t *testing.T, s *testServer, r *sshrun.Runner) {
