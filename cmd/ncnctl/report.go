@@ -156,15 +156,16 @@ func printHostTable(out *console, s job.Status, hosts []job.HostStatus, reported
 	rows := [][]string{{"NODE", "STATE", "TRIES", "TIME", "MESSAGE"}}
 	wasRetried := slices.ContainsFunc(hosts, func(h job.HostStatus) bool { return h.Attempts > 1 })
 	for _, h := range hosts {
-		var tries, elapsed, message string
+		var tries, elapsed string
 		if wasRetried {
 			tries = strconv.Itoa(h.Attempts)
 		}
 		if !h.Started.IsZero() && !h.Ended.IsZero() {
 			elapsed = formatDuration(durationOfHost(h))
 		}
-		if h.Name != reported {
-			message = describeHostProgress(h)
+		message := describeHostProgress(h)
+		if h.Name == reported && message != "" {
+			message = "see below"
 		}
 		rows = append(rows, []string{h.Name, labelHost(s, h), tries, elapsed, message})
 	}

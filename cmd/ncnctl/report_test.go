@@ -104,3 +104,14 @@ func TestNodesThatMissTheWindowShareOneRow(t *testing.T) {
 		require.Equal(o.t, 1, strings.Count(o.newestJob().Message, "window"), "as sent in notifications")
 	})
 }
+
+func TestTablePointsToTheErrorOfTheReportedNode(t *testing.T) {
+	onKubeadmCluster(t, withBMCs, func(o operator) {
+		o.turnOff("worker2")
+		o.turnOff("worker3")
+
+		stdout, _ := o.expect(exitPartial, "backup --all")
+
+		require.NotRegexp(o.t, `refused .* -\n`, stdout)
+	})
+}
