@@ -23,8 +23,8 @@ type policyFlags struct {
 	ZoneByZone     bool                 `help:"Finish one zone or cabinet before the next begins."`
 	FailureBudget  rollout.IntOrPercent `placeholder:"N|N%" help:"Failed nodes to tolerate before halting. Default: 0."`
 	Window         []windowFlag         `sep:"none" help:"When nodes may start: 'Mon-Fri 22:00-05:00 Europe/Zurich'."`
-	NotBefore      time.Time            `placeholder:"TIME" help:"Earliest start, such as 2030-01-31T18:00:00Z."`
-	NotAfter       time.Time            `placeholder:"TIME" help:"Do not start any more nodes after this time."`
+	NotBefore      timeFlag             `placeholder:"TIME" help:"Earliest start, such as 2030-01-31T18:00:00Z."`
+	NotAfter       timeFlag             `placeholder:"TIME" help:"Do not start any more nodes after this time."`
 }
 
 // removeZoneFlagsOfUpgrade removes the flags that an upgrade rejects, because it has its own order.
@@ -47,13 +47,25 @@ func (f policyFlags) toPolicy() rollout.Policy {
 		Canary:         f.Canary,
 		Waves:          rollout.Waves{Size: f.Wave, Soak: lifecycle.Duration(f.Soak)},
 		Budget:         rollout.Budget{Total: f.FailureBudget},
-		NotBefore:      f.NotBefore,
-		NotAfter:       f.NotAfter,
+		NotBefore:      f.NotBefore.value,
+		NotAfter:       f.NotAfter.value,
 	}
 	for _, w := range f.Window {
 		p.Windows = append(p.Windows, w.Window)
 	}
 	return p
+}
+
+// timeFlag is the value of a flag that takes an RFC 3339 time.
+type timeFlag struct{ value time.Time }
+
+// UnmarshalText reads a time. The error has an example in place of Go's time layout.
+func (t *timeFlag) UnmarshalText(text []byte) (err error) {
+	t.value, err = time.Parse(time.RFC3339, string(text))
+	if err != nil {
+		return fmt.Errorf("%q is not a valid time: want one such as 2030-01-31T18:00:00Z", text)
+	}
+	return nil
 }
 
 // windowFlag is a [rollout.Window] as people type it: "Mon-Fri,Sun 22:00-05:00 Europe/Zurich".

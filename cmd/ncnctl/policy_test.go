@@ -1,6 +1,7 @@
 package main
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -75,4 +76,17 @@ func TestPolicyFlags(t *testing.T) {
 	}, got)
 
 	require.Zero(t, parseArgs(t, "reboot", "--all").Reboot.Policy.toPolicy())
+}
+
+func TestInvalidTimeShowsAnExampleThatIsAccepted(t *testing.T) {
+	for _, flag := range []string{"--not-before", "--not-after"} {
+		t.Run(flag, func(t *testing.T) {
+			onPlainCluster(t, sixNodes, func(o operator) {
+				_, stderr := o.expectNoChange(exitUsage, "reboot worker1 "+flag+" tomorrow")
+
+				words := strings.Fields(parseFailure(o.t, stderr).cause)
+				o.expect(exitOK, "reboot worker1 --dry-run "+flag+" "+words[len(words)-1])
+			})
+		})
+	}
 }
