@@ -224,7 +224,7 @@ func (c *lockCheckingController) validate(bmc BMC) error {
 
 // CheckWritePermitted implements [Controller].
 func (c *lockCheckingController) CheckWritePermitted(ctx context.Context, bmc BMC) error {
-	if _, _, err := c.lookUpAndCheckLock(ctx, bmc, "a command"); err != nil {
+	if _, _, err := c.lookUpAndCheckLock(ctx, bmc, "no command can be sent"); err != nil {
 		return err
 	}
 	return c.ctl.CheckWritePermitted(ctx, bmc)
@@ -233,7 +233,7 @@ func (c *lockCheckingController) CheckWritePermitted(ctx context.Context, bmc BM
 // authorizeWrite returns an error if a write is refused. The error's kind tells the caller that
 // nothing was sent.
 func (c *lockCheckingController) authorizeWrite(ctx context.Context, bmc BMC, write string) error {
-	objection, reason, err := c.lookUpAndCheckLock(ctx, bmc, write)
+	objection, reason, err := c.lookUpAndCheckLock(ctx, bmc, fmt.Sprintf("%q was not sent", write))
 	if err != nil {
 		return err
 	}
@@ -250,9 +250,10 @@ func (c *lockCheckingController) authorizeWrite(ctx context.Context, bmc BMC, wr
 }
 
 // lookUpAndCheckLock returns an error if the lock forbids the write. If only an Allow option
-// permits the write, it returns the overridden objection and the option's reason.
+// permits the write, it returns the overridden objection and the option's reason. outcome is the
+// clause with which an error says that nothing is written.
 func (c *lockCheckingController) lookUpAndCheckLock(
-	ctx context.Context, bmc BMC, write string,
+	ctx context.Context, bmc BMC, outcome string,
 ) (objection, reason string, err error) {
 	if err := c.validate(bmc); err != nil {
 		return "", "", err
@@ -263,18 +264,18 @@ func (c *lockCheckingController) lookUpAndCheckLock(
 	cancel()
 	if ctxErr := ctx.Err(); ctxErr != nil {
 		return "", "", lifecycle.Wrap(lifecycle.Unavailable.Errorf(
-			"%q was not sent: stopped while its lock was looked up: %w", write, ctxErr), bmc.String())
+			"%s: stopped while the lock was looked up: %w", outcome, ctxErr), bmc.String())
 	}
 
 	if err != nil {
-		return c.allowOrRefuseUnknownLock(bmc, write, err)
+		return c.allowOrRefuseUnknownLock(bmc, outcome, err)
 	}
-	return c.checkLockAllowsWrite(bmc, write, lock)
+	return c.checkLockAllowsWrite(bmc, outcome, lock)
 }
 
 // checkLockAllowsWrite decides about a write after the lock was looked up.
 func (c *lockCheckingController) checkLockAllowsWrite(
-	bmc BMC, write string, lock Lock,
+	bmc BMC, outcome string, lock Lock,
 ) (objection, reason string, err error) {
 	withRemedy := func(how string) string {
 		if lock.Remedy != "" {
@@ -283,7 +284,7 @@ func (c *lockCheckingController) checkLockAllowsWrite(
 		return how
 	}
 	refuse := func(advice string) error {
-		err := lifecycle.Conflict.Errorf("the BMC is %s, so %q was not sent: %s", lock, write, advice)
+		err := lifecycle.Conflict.Errorf("the BMC is %s, so %s: %s", lock, outcome, advice)
 		return lifecycle.Wrap(err, bmc.String())
 	}
 
@@ -308,7 +309,7 @@ func (c *lockCheckingController) checkLockAllowsWrite(
 
 // allowOrRefuseUnknownLock decides about a write after the lookup of the lock failed.
 func (c *lockCheckingController) allowOrRefuseUnknownLock(
-	bmc BMC, write string, cause error,
+	bmc BMC, outcome string, cause error,
 ) (objection, reason string, err error) {
 	kind := lifecycle.KindOf(cause)
 	advice := "make sure that the lock can be looked up"
@@ -329,6 +330,6 @@ func (c *lockCheckingController) allowOrRefuseUnknownLock(
 	if !errorProvesNoEffect(cause) {
 		kind = lifecycle.Unavailable
 	}
-	return "", "", lifecycle.Wrap(kind.Errorf("the BMC's lock is unknown, so %q was not sent; %s: %w",
-		write, advice, cause), bmc.String())
+	return "", "", lifecycle.Wrap(kind.Errorf("the BMC's lock is unknown, so %s; %s: %w",
+		outcome, advice, cause), bmc.String())
 }

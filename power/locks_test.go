@@ -43,6 +43,15 @@ func tryAllWrites(t *testing.T, ctl power.Controller) map[string]error {
 	}
 }
 
+func TestCheckOfALockedBMCDoesNotClaimToHaveTriedACommand(t *testing.T) {
+	ctl := power.Guard(newMachineOn(), fixedLocks(power.Lock{Locked: true}))
+
+	err := ctl.CheckWritePermitted(t.Context(), node)
+
+	require.ErrorIs(t, err, lifecycle.Conflict)
+	require.ErrorContains(t, err, "no command can be sent")
+}
+
 func TestGuard(t *testing.T) {
 	noon := time.Date(2026, 11, 20, 12, 0, 0, 0, time.UTC)
 	locked := power.Lock{Locked: true, By: "alice", Reason: "firmware", Remedy: "cray unlock it"}
