@@ -123,7 +123,7 @@ func (a *app) openSite() (*sitefile.Site, error) {
 // siteErrorWithAdvice adds advice for a site file that is unreadable, missing or invalid.
 func (a *app) siteErrorWithAdvice(path string, err error) error {
 	if pathErr, ok := errors.AsType[*os.PathError](err); ok && pathErr.Path == path && os.IsPermission(pathErr) {
-		help := advice.Next("sudo -u " + findOwner(path) + " " + a.formatOriginalCommand())
+		help := a.adviseRunningAsOwner(path)
 		help.Hints = []string{"To use a site file of your own, pass --site FILE."}
 		return &commandError{err: err, help: help}
 	}
@@ -137,6 +137,23 @@ func (a *app) siteErrorWithAdvice(path string, err error) error {
 	}
 
 	return &commandError{err: err, help: advice.NextRetry(a.formatOriginalCommand(), "after correcting the file")}
+}
+
+// isJournalOfOtherAccount reports whether only the journal's owner may write to it, and that is not
+// this account. A setgid directory is shared by a group instead, so sudo would not help.
+func (a *app) isJournalOfOtherAccount() bool {
+	if a.site == nil || a.site.File.Journal == "" {
+		return false
+	}
+	if info, err := os.Stat(a.site.File.Journal); err == nil && info.Mode()&os.ModeSetgid != 0 {
+		return false
+	}
+	_, err := journal.NewDir(a.site.File.Journal).FileMode()
+	return errors.Is(err, lifecycle.Denied)
+}
+
+func (a *app) adviseRunningAsOwner(path string) advice.Text {
+	return advice.Next("sudo -u " + findOwner(path) + " " + a.formatOriginalCommand())
 }
 
 // findOwner returns the owner of a file as an argument for sudo -u. If a directory hides the file,

@@ -40,6 +40,9 @@ func (a *app) printFailure(ctx context.Context, err error) int {
 	}
 
 	help := a.addAdviceOnOtherJobs(ctx, failure.help, failure.err)
+	if errors.Is(failure.err, lifecycle.Denied) && a.isJournalOfOtherAccount() {
+		help = a.adviseRunningAsOwner(a.site.File.Journal)
+	}
 	n, hasState := a.readStateOfFailedNode(ctx, failure)
 	if hasState {
 		failure.state = describeNodeAfterFailure(n, failure.spared)

@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -56,40 +57,45 @@ func TestSiteFileLookup(t *testing.T) {
 	expect(exitOK, "missing.yaml", "jobs", "--site", good)
 }
 
-func TestUnreadableSiteFileSuggestsSudo(t *testing.T) {
-	if os.Geteuid() == 0 {
-		t.Skip("root can read every file")
-	}
-	useSystemSite(t, filepath.Join(t.TempDir(), "system.yaml"))
-	require.NoError(t, os.WriteFile(systemSite, nil, 0))
-	var out strings.Builder
-
-	code := run(t.Context(), []string{"jobs"}, nil, &out, &out, noEnv)
-
-	require.Equal(t, exitRefused, code)
-	require.Contains(t, out.String(), "sudo -u ")
-}
-
 func TestAdviceForAnUnreadableSiteFileNamesItsOwner(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("needs root")
 	}
-	dir := t.TempDir()
-	require.NoError(t, os.WriteFile(filepath.Join(dir, "site.yaml"), nil, 0o600))
-	require.NoError(t, os.Chown(filepath.Join(dir, "site.yaml"), 61234, 0))
-	require.NoError(t, os.Chown(dir, 61235, 0))
+	t.Chdir(t.TempDir())
+	require.NoError(t, os.Chmod(".", 0o755))
+	require.NoError(t, os.WriteFile("site.yaml", nil, 0o600))
+	require.NoError(t, os.Chown("site.yaml", 61234, 0))
+	require.NoError(t, os.Mkdir("private", 0o700))
+	require.NoError(t, os.Chown("private", 61235, 0))
+	require.NoError(t, syscall.Seteuid(65534)) // changes the whole process, so the test must not be parallel
+	defer func() { require.NoError(t, syscall.Seteuid(0)) }()
 
 	// If the file cannot be examined, the directory that hides it decides.
-	for name, want := range map[string]string{"site.yaml": "'#61234'", "hidden.yaml": "'#61235'"} {
-		t.Run(name, func(t *testing.T) {
-			path := filepath.Join(dir, name)
-			a := &app{args: []string{"jobs"}}
+	for file, owner := range map[string]string{"site.yaml": "'#61234'", "private/site.yaml": "'#61235'"} {
+		t.Run(file, func(t *testing.T) {
+			var out strings.Builder
 
-			err := a.siteErrorWithAdvice(path, &os.PathError{Op: "open", Path: path, Err: os.ErrPermission})
+			code := run(t.Context(), []string{"--site", file, "jobs"}, nil, &out, &out, noEnv)
 
-			var advised *commandError
-			require.ErrorAs(t, err, &advised)
-			require.Equal(t, "sudo -u "+want+" ncnctl jobs", advised.help.Next[0].Line)
+			require.Equal(t, exitRefused, code)
+			require.Contains(t, out.String(), "\n  sudo -u "+owner+" ncnctl --site "+file+" jobs\n")
+		})
+	}
+}
+
+func TestAdviceForTheJournalOfAnotherAccountNamesItsOwner(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("needs root")
+	}
+	l := startLab(t, lab.Config{Masters: 1, Workers: 1, Storage: 1})
+	requireExit(t, l, exitOK, "backup", "ncn-w001")
+	require.NoError(t, os.Chown(filepath.Join(filepath.Dir(l.SiteFile()), "journal"), 61234, 0))
+
+	for _, command := range []string{"backup ncn-w001", "drain ncn-w001 --confirm ncn-w001"} {
+		t.Run(command, func(t *testing.T) {
+			output := requireExit(t, l, exitRefused, strings.Fields(command)...)
+
+			require.Contains(t, output, "\n  sudo -u '#61234' ncnctl --site "+l.SiteFile()+" "+command+"\n")
 		})
 	}
 }
