@@ -161,10 +161,10 @@ func checkCanTakeOver(ctx context.Context, h Host) error {
 	switch unknown := cmp.Or(n.Errors["node"], n.Errors["installer"]); {
 	case unknown != "":
 		return refuse("cannot tell whether the node keeps its disks (%s); name another node", unknown)
-	case len(n.Problems) > 0:
-		return refuse("the node may lose the journal: %s; name another node", n.Problems[0].Description)
 	case n.Power == power.Off:
 		return refuse("the node is off; name another node")
+	case len(n.Problems) > 0:
+		return refuse("the node may lose the journal: %s; name another node", n.Problems[0].Description)
 	}
 	return nil
 }

@@ -54,7 +54,7 @@ type NodeState struct {
 	Errors map[string]string `json:"errors,omitempty"`
 }
 
-// Problem is something that a run has left unfinished on a node, and how to repair it.
+// Problem is something that keeps a node out of service, such as unfinished work, and its repair.
 type Problem struct {
 	Description string `json:"description"`      // such as "its rebuild is not finished"
 	Repair      Op     `json:"repair"`           // the operation that fixes the problem

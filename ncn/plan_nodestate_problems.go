@@ -76,8 +76,7 @@ func (o nodeObservation) listProblemsOfInstalledNode() []Problem {
 	add(isMissingCeph, "Ceph is not running on it", OpPostRebuild)
 	add(isStorage && isUnfinished && o.id.Ceph != "", "its rebuild is not finished", OpPostRebuild)
 	add(!isStorage && isUnfinished, "its return to Kubernetes is not finished", OpPostRebuildKube)
-	hasHadRun := o.state.LastRun != "" || o.isAbandoned
-	add(o.state.Power == power.Off && hasHadRun, "it is off", OpPowerOn)
+	add(o.state.Power == power.Off, "it is off", OpPowerOn)
 	if !isUnfinished || o.isUnrecorded {
 		all = append(all, o.listDisruptionProblems()...)
 	}

@@ -106,8 +106,7 @@ func (c *doctorCmd) Run(ctx context.Context, a *app, s *sitefile.Site) error {
 	unknownHosts, otherChecks := splitUnknownHosts(checks)
 
 	gates := []doctorCheck{}
-	canLogIn := slices.ContainsFunc(checks, func(c doctorCheck) bool { return c.Name == "ssh" && c.Status == "good" })
-	if canLogIn { // otherwise, each gate would blame the nodes
+	if canLogIn(checks) { // otherwise, each gate would blame the nodes
 		gates = listNodeGateChecks(s.NCN, withoutUnknownHosts(nodes, unknownHosts), upgrade)
 	}
 	runChecksConcurrently(ctx, gates, gateVerdict)
@@ -194,6 +193,9 @@ func (a *app) failedChecksError(checks []doctorCheck, unknownHosts []unknownHost
 	}
 
 	help := advice.NextRetry(a.formatCommandWithout([]string{trustFlag}), afterFixingCause)
+	if node := findSilentNode(checks); node != "" { // other checks may have failed because of it
+		help.Next = slices.Insert(help.Next, 0, a.suggest("show", node))
+	}
 	if len(unknownHosts) > 0 {
 		help = a.suggestTrustingHosts(unknownHosts)
 	}
@@ -201,6 +203,24 @@ func (a *app) failedChecksError(checks []doctorCheck, unknownHosts []unknownHost
 		help.Next = slices.Insert(help.Next, 0, a.suggestInitStore())
 	}
 	return &commandError{err: fmt.Errorf("%d of %d checks failed", failures, len(checks)), help: help}
+}
+
+// findSilentNode returns the first node that is down, or that does not respond to SSH while others
+// do. It returns "" if there is none.
+func findSilentNode(checks []doctorCheck) string {
+	for _, c := range checks {
+		isSilent := c.Status == string(lifecycle.Unavailable) || c.Status == string(lifecycle.Timeout)
+		seemsDown := c.Name == "ssh" && isSilent && canLogIn(checks)
+		if c.Status == "down" || seemsDown {
+			return c.Node
+		}
+	}
+	return ""
+}
+
+// canLogIn reports whether any node has accepted a login.
+func canLogIn(checks []doctorCheck) bool {
+	return slices.ContainsFunc(checks, func(c doctorCheck) bool { return c.Name == "ssh" && c.Status == "good" })
 }
 
 // unhealthyNodesError returns an error if a node is down, or has not passed the health gate.

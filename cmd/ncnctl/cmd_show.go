@@ -12,6 +12,7 @@ import (
 	"github.com/ncnkit/lifecycle/internal/advice"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/ncn"
+	"github.com/ncnkit/lifecycle/power"
 )
 
 type showCmd struct {
@@ -64,6 +65,9 @@ func (c *showCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 		}
 		view.Status = &status
 	}
+	if view.Node != nil && status.State != lifecycle.StateOpen && !hasStarted(findHost(status, host)) {
+		status, view.Status = job.Status{}, nil // the job has nothing to do with the node's state
+	}
 
 	view.Text = a.adviseOnView(ctx, status, view.Node)
 	return a.printInOutputFormat(view, func() {
@@ -84,18 +88,14 @@ func (c *showCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 // shows. status may be zero, and node may be nil.
 func (a *app) adviseOnView(ctx context.Context, status job.Status, node *ncn.NodeState) advice.Text {
 	help := a.renderAdvice(withoutAdviceInWaitReason(status))
+	if node != nil {
+		help = withoutProblemsOf(*node, a.adviseOnNode(ctx, *node, status, help))
+		if needsVisit(*node) && status.Owner == "" {
+			help.Hints = append(help.Hints, "Check the node's console. If it is off, turn it on by hand.")
+		}
+	}
 	if status.Owner != "" && status.Paused == "" {
 		help.Next = slices.Insert(help.Next, 0, a.suggest("show", status.ID, "--watch"))
-	}
-
-	if node != nil && !isInChargeOfHost(status, node.Node) {
-		repairs := a.renderAdvice(job.Status{Advice: a.site.NCN.AdviseRepairs(ctx, *node)})
-		help.Hints = append(help.Hints, repairs.Hints...)
-		help.Next = slices.Concat(repairs.Next, help.Next)
-		help.Alternatives = append(help.Alternatives, repairs.Alternatives...)
-	}
-	if node != nil {
-		help = withoutProblemsOf(*node, help)
 	}
 
 	help = help.WithNext(advice.Command{})
@@ -113,10 +113,56 @@ func withoutAdviceInWaitReason(s job.Status) job.Status {
 	return s
 }
 
-// isInChargeOfHost reports whether the job or its advice takes care of the host's problems.
-func isInChargeOfHost(s job.Status, host string) bool {
-	return s.State == lifecycle.StateOpen || hasRemedy(s, job.RemedyOtherProgram) ||
-		slices.ContainsFunc(s.Advice, func(a job.Advice) bool { return a.Host == host })
+// adviseOnNode returns the advice for a node's page. It includes jobHelp, the advice for the job s,
+// only if that job has unfinished work on the node.
+func (a *app) adviseOnNode(ctx context.Context, n ncn.NodeState, s job.Status, jobHelp advice.Text) advice.Text {
+	h := findHost(s, n.Node)
+	isOpen := s.State == lifecycle.StateOpen
+	isUnfinished := hasStarted(h) && h.State != job.HostDone && h.State != job.HostSkipped
+	isTakenCareOf := isUnfinished && (isOpen || hasRemedy(s, job.RemedyOtherProgram))
+	if isTakenCareOf || slices.ContainsFunc(s.Advice, func(a job.Advice) bool { return a.Host == n.Node }) {
+		return jobHelp
+	}
+
+	help := a.renderAdvice(job.Status{Advice: a.site.NCN.AdviseRepairs(ctx, n)})
+	if isUnfinished {
+		jobHelp.Hints = append(jobHelp.Hints, help.Hints...)
+		jobHelp.Next = append(help.Next, jobHelp.Next...)
+		jobHelp.Alternatives = append(jobHelp.Alternatives, help.Alternatives...)
+		return jobHelp
+	}
+
+	if isReserved := isOpen && h.State == job.HostWaiting; isReserved && len(help.Next) > 0 {
+		help.Next = slices.Insert(help.Next, 0, a.suggestFor("to make the job release the node", "pause", s.ID, n.Node))
+	}
+	if n.Power == power.Off || needsVisit(n) {
+		help.Next = append(help.Next, a.suggestFor("once the node has booted", "doctor"))
+	}
+	if needsOperator := s.ID != "" && s.State != lifecycle.StateDone && s.Owner == ""; needsOperator {
+		help.Details = append(help.Details, a.suggest("show", s.ID))
+	}
+	return help
+}
+
+// needsVisit reports whether a node does not respond, no BMC can tell why, and a boot is harmless.
+func needsVisit(n ncn.NodeState) bool {
+	isSilent := n.Reachability == ncn.NodeUnreachable || n.Reachability == ncn.NodeAlive
+	needsRepair := func(p ncn.Problem) bool { return p.Repair != ncn.OpUnlock && p.Repair != ncn.OpUncordon }
+	mayErase := n.Role == lifecycle.Storage || n.Errors["installer"] != ""
+	return isSilent && n.Power == "" && !mayErase && !slices.ContainsFunc(n.Problems, needsRepair)
+}
+
+// findHost returns a host of a job. One that the job does not include counts as skipped.
+func findHost(s job.Status, name string) job.HostStatus {
+	if i := slices.IndexFunc(s.Hosts, func(h job.HostStatus) bool { return h.Name == name }); i >= 0 {
+		return s.Hosts[i]
+	}
+	return job.HostStatus{State: job.HostSkipped}
+}
+
+// hasStarted reports whether a job has come to the host, if only to refuse or defer it.
+func hasStarted(h job.HostStatus) bool {
+	return h.Attempts > 0 || h.State.IsFailure() || h.State == job.HostDeferred
 }
 
 // printJob prints a job's status for "show", with the progress of the named node, or of the job's
