@@ -4,22 +4,28 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/advice"
+	"github.com/ncnkit/lifecycle/internal/printable"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
 // jobArg is the argument of every command about one job.
 type jobArg struct {
-	Job string `arg:"" help:"Job ID, a prefix of 8 or more characters, or a node name to select its current job."`
+	Job string `arg:"" optional:"" help:"Job ID, a prefix of 8 or more characters, or a node name to select its current job."`
 }
 
 // locateJob returns the job's ID, and the host if the argument names a host or a host's run.
 func (j jobArg) locateJob(ctx context.Context, a *app, jobs *job.Service) (id, host string, err error) {
+	if j.Job == "" {
+		return "", "", a.missingJobError(ctx, jobs)
+	}
+
 	id, host, err = jobs.Locate(ctx, j.Job)
 	if err != nil {
 		return "", "", errorWithAdvice(err, a.formatNcnctlCommand("jobs"))
@@ -28,6 +34,20 @@ func (j jobArg) locateJob(ctx context.Context, a *app, jobs *job.Service) (id, h
 		id = cmp.Or(a.findJobWithLock(ctx, jobs, host, id), id)
 	}
 	return id, host, nil
+}
+
+// missingJobError suggests the same command for the only open job, or else the list of jobs. It
+// never selects that job itself, because it may be a colleague's.
+func (a *app) missingJobError(ctx context.Context, jobs *job.Service) error {
+	next := a.suggestFor("to list the jobs", "jobs")
+	if open, err := jobs.List(ctx, job.Filter{Open: true}); err == nil && len(open) == 1 {
+		s := open[0]
+		remark := fmt.Sprintf("for the only open job (%s of %s, %s)",
+			s.Operation, printable.JoinNames(jobNodeNames(s)), labelJobState(s))
+		next = advice.Retry(a.formatCommandWithout(nil, s.ID), remark)
+	}
+	err := errors.New("specify a job ID or a node name")
+	return &commandError{err: err, code: exitUsage, help: advice.Text{Next: []advice.Command{next}}}
 }
 
 // findJobWithLock returns the unfinished job that has the node's maintenance lock, or "" if there

@@ -249,3 +249,29 @@ func TestContinueThatAnotherJobBlocksOffersToCancelThatJob(t *testing.T) {
 		require.Contains(o.t, stderr, "ncnctl cancel "+other)
 	})
 }
+
+func TestCommandWithoutAJobSuggestsTheOnlyOpenOne(t *testing.T) {
+	for _, command := range []string{"continue", "show", "cancel"} {
+		t.Run(command, func(t *testing.T) {
+			atTerminal(t, func(o operator) {
+				id := o.detach("reboot worker1 --confirm worker1")
+
+				_, stderr := o.expectNoChange(exitUsage, command)
+
+				require.Equal(o.t, []string{command + " " + id}, parseAdvice(stderr).commands())
+				o.expect(exitOK, parseAdvice(stderr).next[0])
+			})
+		})
+	}
+
+	t.Run("two open jobs", func(t *testing.T) {
+		atTerminal(t, func(o operator) {
+			o.detach("reboot worker1 --confirm worker1")
+			o.detach("reboot worker2 --confirm worker2")
+
+			_, stderr := o.expectNoChange(exitUsage, "continue")
+
+			require.Equal(o.t, []string{"jobs"}, parseAdvice(stderr).commands())
+		})
+	})
+}
