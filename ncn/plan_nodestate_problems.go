@@ -115,7 +115,7 @@ func (o nodeObservation) listDisruptionProblems() []Problem {
 	case o.isAbandoned && !lock.isIdle() && !o.isDrained:
 		p = Problem{Description: "the process of job " + lock.Job + " is not sending heartbeats", Repair: OpUnlock}
 	case !o.isDrained && lock.State == LockInterrupted:
-		p = Problem{Description: "job " + lock.Job + " was interrupted", Repair: OpUnlock}
+		p = Problem{Description: "job " + lock.Job + " has not finished its work on it", Repair: OpUnlock}
 	case !o.isDrained && !o.hasCordonOfRun:
 		p = Problem{Description: "it has not passed its checks since its disruption", Repair: OpUnlock}
 	}

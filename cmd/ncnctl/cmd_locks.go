@@ -34,10 +34,10 @@ func (c *unlockCmd) Run(ctx context.Context, a *app) error {
 func dropsPending(spec ncn.Spec) bool { return spec.Op == ncn.OpUnlock && spec.Force != "" }
 
 // printDroppedItems prints the pending items that a forced unlock would drop.
-func printDroppedItems(w *console, details *ncn.PreviewDetails) {
+func (a *app) printDroppedItems(ctx context.Context, w *console, details *ncn.PreviewDetails) {
 	for _, n := range details.Nodes {
 		if n.Drops != nil {
-			w.printf("%s: %s", n.Node, describeLock(*n.Drops))
+			w.printf("%s: %s", n.Node, describeLock(a.relabelLock(ctx, *n.Drops)))
 		} else {
 			w.printf("%s has no maintenance lock.", n.Node)
 		}
@@ -48,6 +48,19 @@ func printDroppedItems(w *console, details *ncn.PreviewDetails) {
 	} else {
 		w.printf("If an action has taken a node out of service, you must put it back yourself.")
 	}
+}
+
+// relabelLock returns a lock for display, with the state that "jobs" shows for its job. The lock
+// table cannot tell a paused job from one whose process has died.
+func (a *app) relabelLock(ctx context.Context, lock ncn.MaintenanceLock) ncn.MaintenanceLock {
+	if lock.State != ncn.LockInterrupted {
+		return lock
+	}
+	s, _ := a.site.Jobs().Get(ctx, lock.Job) // the job may be in another journal
+	if s.Activity == "paused" {
+		lock.State = ncn.LockState(s.Activity)
+	}
+	return lock
 }
 
 func describeLock(lock ncn.MaintenanceLock) string {

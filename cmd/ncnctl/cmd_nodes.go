@@ -66,6 +66,9 @@ func (c *nodesCmd) Run(ctx context.Context, a *app, s *sitefile.Site, jobs *job.
 	return a.printInOutputFormat(map[string]any{"cluster": s.File.Cluster, "nodes": views, "locks": locks}, func() {
 		a.printNodeTable(views)
 		a.printNodeNotes(views)
+		for i, lock := range locks {
+			locks[i] = a.relabelLock(ctx, lock)
+		}
 		a.printLocks(locks)
 	})
 }
@@ -248,7 +251,7 @@ func nameSource(source string) string {
 	return cmp.Or(names[source], "the "+source)
 }
 
-func (a *app) printNode(n ncn.NodeState) {
+func (a *app) printNode(ctx context.Context, n ncn.NodeState) {
 	a.stdout.printf("Node %s (%s)", n.Node, joinNonEmpty(", ", string(n.Role), n.XName))
 	a.stdout.printField("Status", formatNodeStatus(n))
 	a.stdout.printField("Reachability", reachTexts[n.Reachability])
@@ -258,7 +261,7 @@ func (a *app) printNode(n ncn.NodeState) {
 	a.stdout.printField("Kubernetes", joinNonEmpty("; ", summarizeKubernetes(n), n.NotReadyReason))
 	a.stdout.printField("Cordoned by", n.CordonedBy)
 	if n.Lock != nil {
-		a.stdout.printField("Lock", describeLock(*n.Lock))
+		a.stdout.printField("Lock", describeLock(a.relabelLock(ctx, *n.Lock)))
 	}
 	for _, p := range n.Problems {
 		a.stdout.printField("Problem", p.Description)

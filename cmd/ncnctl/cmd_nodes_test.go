@@ -109,3 +109,17 @@ func TestNodesCanBeListedByLabel(t *testing.T) {
 		require.NotContains(o.t, stdout, "worker1")
 	})
 }
+
+func TestPausedJobIsCalledPausedEverywhere(t *testing.T) {
+	atTerminal(t, func(o operator) {
+		o.blockDNSEvictions()
+		o.interrupt("reboot worker1 --confirm worker1")
+
+		for _, command := range []string{"jobs", "nodes", "show worker1"} {
+			stdout, _ := o.expect(exitOK, command)
+
+			require.Contains(o.t, stdout, "paused", command)
+			require.NotRegexp(o.t, `Lock: interrupted|worker1 +interrupted|job \S+ was interrupted`, stdout, command)
+		}
+	})
+}

@@ -86,7 +86,7 @@ func (j *nodeJob) review(ctx context.Context, a *app, jobs *job.Service, spec nc
 
 	r := a.newNodeReview(p, j.DryRun)
 	if dropsPending(spec) {
-		r.describe = func(w *console) { printDroppedItems(w, ncn.PreviewDetailsOf(p)) }
+		r.describe = func(w *console) { a.printDroppedItems(ctx, w, ncn.PreviewDetailsOf(p)) }
 	}
 	return r, nil
 }

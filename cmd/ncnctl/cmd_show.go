@@ -72,7 +72,7 @@ func (c *showCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 	view.Text = a.adviseOnView(ctx, status, view.Node)
 	return a.printInOutputFormat(view, func() {
 		if view.Node != nil {
-			a.printNode(*view.Node)
+			a.printNode(ctx, *view.Node)
 		}
 		if view.Status != nil {
 			a.printJob(*view.Status, host)
