@@ -56,6 +56,14 @@ func (j *nodeJob) submitSpec(ctx context.Context, a *app, spec ncn.Spec) error {
 // that a rollback that cannot start yet pauses its upgrade.
 func (j *nodeJob) review(ctx context.Context, a *app, jobs *job.Service, spec ncn.Spec) (jobReview, error) {
 	needsPreview := spec.Op.Disrupts() || dropsPending(spec) || j.DryRun || j.consent.AcceptShown != ""
+	if !needsPreview && a.isAlreadyDone(ctx, jobs, spec) {
+		// A request that the job would refuse must still fail.
+		if p, err := jobs.Preview(ctx, spec, j.previewOptions()...); err == nil && p.Err() == nil {
+			r := a.newNodeReview(p, false)
+			r.skipped = r.hosts
+			return r, nil
+		}
+	}
 	if !needsPreview {
 		return jobReview{Preview: job.Preview{Spec: spec}}, nil
 	}

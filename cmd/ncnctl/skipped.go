@@ -5,8 +5,11 @@ import (
 	"context"
 	"slices"
 
+	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/ncn"
+	"github.com/ncnkit/lifecycle/power"
 )
 
 // This file handles the selected nodes that need no work, such as those that do not meet --if.
@@ -34,6 +37,43 @@ func listSkippedNodes(p job.Preview) (skipped []string) {
 func needsNoJob(p job.Preview) bool {
 	details := ncn.PreviewDetailsOf(p)
 	return details != nil && details.Idle && len(p.Job.Pauses) == 0
+}
+
+// isAlreadyDone reports whether a power-on, an unlock or an uncordon would certainly do nothing. It
+// returns false if that cannot be read.
+func (a *app) isAlreadyDone(ctx context.Context, jobs *job.Service, spec ncn.Spec) bool {
+	isSimple := len(spec.Actions)+len(spec.Checks) == 0
+	if !isSimple || !slices.Contains([]ncn.Op{ncn.OpPowerOn, ncn.OpUnlock, ncn.OpUncordon}, spec.Op) {
+		return false
+	}
+	states, err := a.site.NCN.NodeStates(ctx, spec.Hosts...)
+	if err != nil {
+		return false
+	}
+	all, err := jobs.List(ctx, job.Filter{})
+	if err != nil {
+		return false
+	}
+
+	return !slices.ContainsFunc(states, func(n ncn.NodeState) bool {
+		isSchedulable := n.Kubernetes == "" || n.Kubernetes == ncn.KubeReady
+		isDone := n.Reachability == ncn.NodeReachable && isSchedulable && len(n.Problems) == 0 && !isHealthUnknown(n)
+		if spec.Op == ncn.OpPowerOn {
+			isDone = n.Power == power.On && n.Errors["locks"] == ""
+		}
+		isAwaited := slices.ContainsFunc(all, func(s job.Status) bool { return mayAwaitNode(s, n.Node) })
+		return !isDone || n.Lock != nil || isAwaited
+	})
+}
+
+// mayAwaitNode reports whether a job may be held up by a node that has no lock. After a soak or a
+// timer's job, it is the record of an unlock in the journal that lets the other nodes follow.
+func mayAwaitNode(s job.Status, node string) bool {
+	if s.State == lifecycle.StateOpen {
+		return findHost(s, node).State != job.HostSkipped
+	}
+	rechecksNodes := s.Policy.Canary > 0 || s.Policy.Waves != rollout.Waves{} || s.Labels[ncn.TimerLabel] != ""
+	return rechecksNodes && hasStarted(findHost(s, node)) && countHostsInState(s, job.HostDone) < len(s.Hosts)
 }
 
 // affectedNodes returns the selected nodes that the job may change.
@@ -117,8 +157,15 @@ func (a *app) reportNoWork(r jobReview) error {
 }
 
 func describeNoWork(operation string) string {
-	if operation == string(ncn.OpMaintain) {
+	switch ncn.Op(operation) {
+	case ncn.OpMaintain:
 		return "No nodes need maintenance."
+	case ncn.OpPowerOn:
+		return "Nothing to do: the power is already on."
+	case ncn.OpUnlock:
+		return "Nothing to do: no selected node is locked."
+	case ncn.OpUncordon:
+		return "Nothing to do: no selected node is cordoned."
 	}
 	return "No nodes need a " + operation + "."
 }

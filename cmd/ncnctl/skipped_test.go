@@ -207,3 +207,37 @@ func TestQueuedJobOnAnIdleNodeDoesNotAffectTheCommand(t *testing.T) {
 		require.Equal(o.t, []string{"worker1", "worker2"}, o.listRebooted())
 	})
 }
+
+func TestRepairOfAHealthyNodeCreatesNoJob(t *testing.T) {
+	for _, command := range []string{"power on", "unlock", "uncordon"} {
+		t.Run(command, func(t *testing.T) {
+			atTerminal(t, func(o operator) {
+				stdout, stderr := o.expectNoChange(exitOK, command+" worker1 master1")
+
+				require.NotRegexp(o.t, `\bdone\b`, stdout+stderr)
+			})
+		})
+	}
+}
+
+func TestUnlockCreatesAJobUnlessItCertainlyHasNothingToDo(t *testing.T) {
+	tests := map[string]func(operator){
+		"drained":          func(o operator) { o.expectConfirmed(exitOK, "drain worker1") },
+		"unreachable":      func(o operator) { o.Machine("worker1").Crash() },
+		"in an open job":   func(o operator) { o.detach("reboot worker1 --confirm worker1") },
+		"locked after job": func(o operator) { o.failJobAt("worker1", "uncordon", "reboot worker1") },
+	}
+	for name, arrange := range tests {
+		t.Run(name, func(t *testing.T) {
+			atTerminal(t, func(o operator) {
+				arrange(o)
+				time.Sleep(time.Minute) // for a new job ID
+				before := len(o.listJobs())
+
+				o.run("unlock", "worker1")
+
+				require.Len(o.t, o.listJobs(), before+1)
+			})
+		})
+	}
+}
