@@ -123,3 +123,28 @@ func TestPausedJobIsCalledPausedEverywhere(t *testing.T) {
 		}
 	})
 }
+
+func TestCanaryThatFailedItsSoakIsNotListedAsReadyUntilItIsUnlocked(t *testing.T) {
+	commands := map[string]string{
+		"rollout": "reboot worker1 worker2 --canary 1 --soak 30m",
+		"timer":   "unattended reboot worker1 worker2 --canary 1 --soak 30m",
+	}
+	for name, command := range commands {
+		t.Run(name, func(t *testing.T) {
+			onKubeadmCluster(t, withoutBMCs, func(o operator) {
+				o.requestReboots("worker1", "worker2")
+				time.AfterFunc(20*time.Minute, o.Machine("worker1").Reboot)
+				o.runConfirmed(command)
+				o.expect(exitOK, "backup worker1") // the node's newest job is now another one
+
+				before, _ := o.expect(exitOK, "nodes")
+				page, _ := o.expect(exitOK, "show worker1")
+				o.expect(exitOK, o.findCommand(parseAdvice(page).next, "unlock worker1"))
+				after, _ := o.expect(exitOK, "nodes")
+
+				require.Regexp(o.t, `worker1 .* needs-attention\n`, before)
+				require.Regexp(o.t, `worker1 .* ready\n`, after)
+			})
+		})
+	}
+}
