@@ -58,7 +58,7 @@ func (m *nodeModel) takeDownManually(what string, effect diskEffect, do func()) 
 // editFile writes a new text to the tracked file with index i.
 func editFile(i int) action {
 	return func(m *nodeModel) {
-		if !m.machine.IsUp() {
+		if !m.machine.IsUp() || m.isInFirstBoot() {
 			return
 		}
 
@@ -70,6 +70,14 @@ func editFile(i int) action {
 			f.versions = append(f.versions, fileVersion{text: text, onErasedNode: m.isBeingErased()})
 		})
 	}
+}
+
+// isInFirstBoot reports whether cloud-init is still setting up a new installation. An edit at that
+// time looks like its work, so a restore saves the file and replaces it without asking.
+func (m *nodeModel) isInFirstBoot() bool {
+	_, enabledErr := m.machine.Stat("/run/cloud-init/enabled")
+	_, resultErr := m.machine.Stat("/run/cloud-init/result.json")
+	return enabledErr == nil && resultErr != nil
 }
 
 const siteKey = "example.com/pool"
