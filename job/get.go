@@ -287,10 +287,9 @@ func (s *Service) fillWaitReasonAndHandover(ctx context.Context, status *Status)
 		reasons = nil // some program is running the job, whether or not this one could
 		blocks = j.RecordedBlockReasons(s.runConfig().Now())
 	}
-	for _, b := range blocks {
-		if b.Rule != "max-concurrent" && b.Rule != "serial" {
-			reasons = append(reasons, b.String())
-		}
+	if text, isTakingTurns := scheduler.Explain(blocks); text != "" {
+		status.TakingTurns = isTakingTurns && len(reasons) == 0
+		reasons = append(reasons, text)
 	}
 	status.WaitReason = strings.Join(reasons, "; ")
 	status.SuggestedLimit = cmp.Or(status.SuggestedLimit, scheduler.SuggestedLimit(blocks))

@@ -46,9 +46,12 @@ type Status struct {
 	// open job, and may have died. [Service.Get] sets LastOwner only with a [Detail].
 	Owner     string `json:"owner,omitempty"`
 	LastOwner string `json:"lastOwner,omitempty"`
-	// WaitReason explains why an open job is not starting more hosts, and is empty if the job is
-	// only waiting for running hosts. [Service.Get] sets the field only with a [Detail].
+	// WaitReason explains why an open job is not starting more hosts, and is empty if the job has
+	// only reached Policy.MaxConcurrent. [Service.Get] sets the field only with a [Detail].
 	WaitReason string `json:"waitReason,omitempty"`
+	// TakingTurns is true if WaitReason is only about the job's own hosts, such as an earlier wave.
+	// That is the normal course of a job, and needs no attention.
+	TakingTurns bool `json:"takingTurns,omitempty"`
 	// SuggestedLimit is the lowest Policy.MaxUnavailable that would let another host start. It is 0
 	// unless WaitReason or Halted is about other disruptions that have used up the limit.
 	SuggestedLimit int `json:"suggestedLimit,omitempty"`

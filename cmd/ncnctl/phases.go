@@ -13,7 +13,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// quickPhase is the time within which a minor phase is not worth a line.
+// quickPhase is the time within which a phase is not worth a line in a log, nor a minor one a row.
 const quickPhase = 5 * time.Second
 
 const cleanupTitle = "Cleanup"

@@ -60,6 +60,7 @@ func (a *app) printNodeEntries(w *console, spec ncn.Spec, nodes []ncn.NodePrevie
 		return listsDisks && len(n.Erases)+len(n.ErasesAtBoot)+len(n.KeptDisks) > 0
 	}
 
+	omitsDiskIDs := false
 	for _, group := range groupNodes(nodes, keepApart) {
 		var entry bytes.Buffer
 		printEntry(&console{w: &entry, size: w.size}, s, spec, group)
@@ -68,6 +69,12 @@ func (a *app) printNodeEntries(w *console, spec ncn.Spec, nodes []ncn.NodePrevie
 		}
 		w.printf("%s", formatEntryHeading(group))
 		fmt.Fprint(w, entry.String())
+		if len(group) > 1 && len(group[0].Erases)+len(group[0].ErasesAtBoot) > 0 {
+			omitsDiskIDs = true
+		}
+	}
+	if omitsDiskIDs {
+		w.printf("To list the disk IDs, use --dry-run.")
 	}
 }
 
@@ -224,9 +231,7 @@ func printDiskSummary(w *console, n ncn.NodePreview) {
 	if erased := slices.Concat(n.Erases, n.ErasesAtBoot); len(erased) > 0 {
 		w.printf("  Disks to erase on each node: %s", summarizeDisks(erased, n.KeptDisks))
 		if len(n.KeptDisks) > 0 && !n.DisksNotEnforced {
-			w.printf("  All other disks are kept. To list the disk IDs, use --dry-run.")
-		} else {
-			w.printf("  To list the disk IDs, use --dry-run.")
+			w.printf("  All other disks are kept.")
 		}
 	}
 	warnOfUnenforcedDisks(w, n)

@@ -15,8 +15,8 @@ const (
 	logRepeatAfter   = 5 * time.Minute
 )
 
-// logView shows progress as timestamped lines: one for each phase that takes a second or more, and
-// one for each lasting wait.
+// logView shows progress as timestamped lines: one for each phase that takes quickPhase or more,
+// and one for each lasting wait.
 type logView struct {
 	out       *console
 	isQuiet   bool // print only long waits, and failures whose final report is delayed
@@ -53,7 +53,7 @@ func (v *logView) phaseEnded(_ *jobProgress, n *nodeProgress, p phase) {
 	if v.isQuiet || v.isVerbose || p.outcome() != lifecycle.OutcomeDone { // nodeEnded reports a failure
 		return
 	}
-	if p.isWorthShowing() && p.duration(time.Time{}) >= time.Second {
+	if p.isWorthShowing() && p.duration(time.Time{}) >= quickPhase {
 		v.print(p.steps[len(p.steps)-1].end, n.name, p.title+" done in "+p.describeEnd())
 	}
 }

@@ -139,6 +139,64 @@ func TestTwoRebootsMakeAShortLog(t *testing.T) {
 	})
 }
 
+func TestTakingTurnsIsNotLogged(t *testing.T) {
+	const workers = "reboot worker1 worker2 worker3 --confirm lab:3 "
+	commands := map[string]string{
+		"roles":          "reboot master1 master2 worker1 --confirm lab:3 --max-concurrent 2",
+		"one role waits": "reboot master1 worker1 --confirm lab:2 --max-concurrent 2",
+		"canary":         workers + "--max-concurrent 2 --canary 1",
+		"limit":          workers + "--max-concurrent 2 --max-unavailable 1",
+	}
+	for name, command := range commands {
+		t.Run(name+", in the command", func(t *testing.T) {
+			atTerminal(t, func(o operator) {
+				stdout, stderr := o.expect(exitOK, command)
+
+				require.NotContains(o.t, stderr, "not starting")
+				require.Equal(o.t, 1, strings.Count(stdout, "\n"), "the result does not repeat the log: %s", stdout)
+			})
+		})
+		t.Run(name+", in a watch", func(t *testing.T) {
+			atTerminal(t, func(o operator) {
+				id := o.detach(command)
+				o.serve()
+				time.Sleep(time.Minute) // the first node is rebooting
+
+				shown, _ := o.expect(exitOK, "show "+id)
+				_, watched := o.expect(exitOK, "show --watch "+id)
+
+				require.Contains(o.t, shown, "Not starting")
+				require.NotContains(o.t, watched, "not starting")
+			})
+		})
+	}
+}
+
+func TestWaitForAnotherNodeIsLoggedWhileOwnNodesRun(t *testing.T) {
+	const command = "reboot worker1 worker2 --confirm lab:2 --max-concurrent 2 --max-unavailable 2"
+	t.Run("in the command", func(t *testing.T) {
+		atTerminal(t, func(o operator) {
+			o.Kubernetes().Cordon("worker3", "ops")
+
+			_, stderr := o.expect(exitOK, command)
+
+			require.Regexp(o.t, `not starting.*worker3`, stderr)
+		})
+	})
+	t.Run("in a watch", func(t *testing.T) {
+		atTerminal(t, func(o operator) {
+			o.Kubernetes().Cordon("worker3", "ops")
+			id := o.detach(command)
+			o.serve()
+			time.Sleep(time.Minute) // the first node is rebooting
+
+			_, stderr := o.expect(exitOK, "show --watch "+id)
+
+			require.Regexp(o.t, `not starting.*worker3`, stderr)
+		})
+	})
+}
+
 // A renamed step would otherwise slip into the phase before it.
 func TestEveryPhaseBeginsAtARealStep(t *testing.T) {
 	var known []byte

@@ -67,11 +67,14 @@ func (a *app) printMultiNodeResult(s job.Status, reported string) {
 		out.printBlankLine()
 	}
 
+	isUneventful := !slices.ContainsFunc(s.Hosts, func(h job.HostStatus) bool {
+		return h.State != job.HostDone || h.Attempts > 1
+	})
 	hosts := slices.DeleteFunc(mergeEqualDeferrals(s.Hosts, reported), func(h job.HostStatus) bool {
 		isUntouched := h.State == job.HostWaiting && h.Attempts == 0
 		isSimplyDone := h.State == job.HostDone && h.Message == ""
-		if isSimplyDone || h.Name == reported { // the row would repeat the checklist or the error
-			return isTerminal || a.Quiet
+		if isSimplyDone || h.Name == reported { // the row would repeat the progress or the error
+			return isTerminal || a.Quiet || isUneventful
 		}
 		return isUntouched
 	})

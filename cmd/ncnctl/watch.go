@@ -95,13 +95,13 @@ func listEventsBetween(before, after job.Status) (events []lifecycle.Event) {
 	return events
 }
 
-// describeJobWait says why an open job starts no nodes, or returns "".
+// describeJobWait says why an open job starts no nodes, unless they are only taking turns.
 func describeJobWait(s job.Status) string {
 	var reasons []string
 	if s.State == lifecycle.StateOpen && s.Owner == "" {
 		reasons = append(reasons, joinNonEmpty("; last owner: ", "no process is running the job", s.LastOwner))
 	}
-	if s.WaitReason != "" {
+	if s.WaitReason != "" && !s.TakingTurns {
 		reasons = append(reasons, "not starting more nodes: "+withLimitFlag(s.WaitReason, s.SuggestedLimit))
 	}
 	return strings.Join(reasons, "; ")

@@ -24,7 +24,8 @@ func (c *coordinator) newBlockers(ctx context.Context, host string) *engine.Bloc
 // needsOwner reports whether only the owner can know the reason, because it depends on more than
 // the journal and the time.
 func (b BlockReason) needsOwner() bool {
-	return slices.Contains([]string{"out-unknown", "health", "unavailable", "out", "reserved", "owner"}, b.Rule)
+	rules := []string{"out-unknown", "health", "unavailable", "out", "reserved", "owner"}
+	return slices.Contains(rules, b.Rule) && !b.IsOwn
 }
 
 // recordBlockReasons records the reasons that other processes cannot derive.

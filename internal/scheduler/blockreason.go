@@ -3,6 +3,7 @@ package scheduler
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 )
@@ -19,6 +20,25 @@ type BlockReason struct {
 	Detail  string    // for display, as part of String
 	// SuggestedLimit is the MaxUnavailable that would end the block, or 0.
 	SuggestedLimit int
+	// IsOwn is set for "unavailable" if only the rollout's running hosts count against the limit.
+	IsOwn bool
+}
+
+// isTakingTurns reports whether the rollout is only waiting for its own hosts, which is its normal
+// course.
+func (b BlockReason) isTakingTurns() bool {
+	return b.IsOwn || slices.Contains([]string{"max-concurrent", "per-group", "serial", "wave"}, b.Rule)
+}
+
+// Explain returns the text for the reasons, and whether the hosts are only taking turns. Turns are
+// mentioned only if there is no other reason, and reaching MaxConcurrent never is.
+func Explain(reasons []BlockReason) (text string, isTakingTurns bool) {
+	if others := slices.DeleteFunc(slices.Clone(reasons), BlockReason.isTakingTurns); len(others) > 0 {
+		return formatBlockReasons(others), false
+	}
+	isMaxConcurrent := func(b BlockReason) bool { return b.Rule == "max-concurrent" }
+	text = formatBlockReasons(slices.DeleteFunc(slices.Clone(reasons), isMaxConcurrent))
+	return text, text != ""
 }
 
 // String returns the reason for display.
@@ -55,7 +75,7 @@ func (dec *decider) unavailableBlockReason(s *State, unavailable int) BlockReaso
 		names.addName(o.String())
 	}
 
-	reason := BlockReason{Rule: "unavailable", Current: unavailable, Limit: dec.maxUnavailable}
+	reason := BlockReason{Rule: "unavailable", Current: unavailable, Limit: dec.maxUnavailable, IsOwn: names.count == 0}
 	reason.Detail = fmt.Sprintf("%d unavailable, and the limit is %d: %s", unavailable, dec.maxUnavailable,
 		cmp.Or(names.String(), "the running nodes of this job"))
 	if names.count >= dec.maxUnavailable { // finishing the running hosts would not free a slot

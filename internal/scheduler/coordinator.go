@@ -33,6 +33,7 @@ type coordinator struct {
 	unexplained nameList // the hosts with BlameUnknown since the last success
 
 	isConfirmed  bool                   // the Confirm hook has passed
+	hasOpenWait  bool                   // the observers were told of a wait, and no host has started since
 	healthAt     time.Time              // time of the last Health call
 	hostProgress []rollout.HostProgress // buffer reused by progress
 

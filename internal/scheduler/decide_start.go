@@ -139,8 +139,8 @@ func (dec *decider) requestHealthCheckOrHalt(s *State, now time.Time, d *Decisio
 func (dec *decider) selectHostsToStart(s *State, wave, slots int, d *Decision) {
 	serialGroup := dec.currentSerialGroup(s, wave)
 	unavailable := dec.counts.unavailable
-	var overLimit, inOtherGroup int // number of hosts that each rule blocks
-	var inFullGroup nameList
+	var overLimit int // number of hosts that MaxUnavailable blocks
+	var inFullGroup, inOtherGroup nameList
 	var fullGroupWidth int
 
 	for i := range s.Hosts {
@@ -161,7 +161,7 @@ func (dec *decider) selectHostsToStart(s *State, wave, slots int, d *Decision) {
 
 		switch {
 		case serialGroup >= 0 && group != serialGroup:
-			inOtherGroup++
+			inOtherGroup.addName(h.Host)
 		case dec.groupWidth[group] > 0 && dec.perGroup[group] >= dec.groupWidth[group]:
 			fullGroupWidth = dec.groupWidth[group]
 			inFullGroup.addName(h.Host)
@@ -181,8 +181,8 @@ func (dec *decider) selectHostsToStart(s *State, wave, slots int, d *Decision) {
 		detail := fmt.Sprintf("the group's limit of %d is reached: %s", fullGroupWidth, inFullGroup.String())
 		d.addBlockReason(BlockReason{Rule: "per-group", Detail: detail})
 	}
-	if inOtherGroup > 0 {
-		detail := fmt.Sprintf("%d nodes are waiting for another group to end", inOtherGroup)
+	if inOtherGroup.count > 0 {
+		detail := inOtherGroup.String() + " must wait for another group to end"
 		d.addBlockReason(BlockReason{Rule: "serial", Detail: detail})
 	}
 	if overLimit > 0 { // last, because this reason may end with advice

@@ -2,7 +2,6 @@ package scheduler
 
 import (
 	"cmp"
-	"slices"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/journal"
@@ -11,6 +10,7 @@ import (
 func (c *coordinator) announceHost(i int) {
 	h := &c.state.Hosts[i]
 	c.announced[i] = true
+	c.hasOpenWait = false
 	c.emitEvent(lifecycle.Event{Type: lifecycle.EventHost, Node: h.Host, Run: h.Run, Index: i + 1})
 }
 
@@ -37,11 +37,12 @@ func (c *coordinator) announceInterruption(i int) {
 }
 
 // reportBlockReasons reports to the observers why no host is being started, if the reasons have
-// changed. Reaching MaxConcurrent is not reported.
+// changed. Taking turns is reported only to replace a reason that no longer applies.
 func (c *coordinator) reportBlockReasons(reasons []BlockReason) {
-	reasons = slices.DeleteFunc(slices.Clone(reasons), func(b BlockReason) bool { return b.Rule == "max-concurrent" })
-	text := formatBlockReasons(reasons)
-	if text != "" && text != c.state.lastWait {
+	text, isTakingTurns := Explain(reasons)
+	isNews := !isTakingTurns || c.hasOpenWait
+	if isNews && text != "" && text != c.state.lastWait {
+		c.hasOpenWait = !isTakingTurns
 		c.emitEvent(lifecycle.Event{
 			Type: lifecycle.EventWait, Detail: "not starting more nodes: " + text,
 			SuggestedLimit: SuggestedLimit(reasons),

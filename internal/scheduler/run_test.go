@@ -407,6 +407,28 @@ func TestRolloutHealthDeadline(t *testing.T) {
 	})
 }
 
+// An observer shows the last wait until a host starts, so a wait that has ended must be replaced.
+func TestTakingTurnsIsReportedOnlyAfterAnotherWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		fleet := newTestFleet()
+		j := journal.NewMemory()
+		control := scheduler.Control{Rollout: "r1", Journal: j.Process("another process"), Actor: "ops"}
+		wait := fleet.startRollout(t, fleet.newRollout(rollout.Policy{MaxConcurrent: 2, Canary: 1}, hostNames(2)),
+			engine.WithJournal(j.Process("owner")))
+		time.Sleep(time.Minute) // the canary is running
+
+		require.NoError(t, control.Pause(t.Context(), "a storm"))
+		time.Sleep(time.Minute) // until the next poll
+		require.NoError(t, control.Resume(t.Context(), "it is over"))
+		require.NoError(t, wait())
+
+		waits := slices.DeleteFunc(fleet.events, func(e lifecycle.Event) bool { return e.Type != lifecycle.EventWait })
+		require.Len(t, waits, 2)
+		require.Contains(t, waits[0].Detail, "a storm")
+		require.Contains(t, waits[1].Detail, "wave 1 of 2")
+	})
+}
+
 // MaxPerGroup limits the hosts of one group, and Serial runs one group after the other.
 func TestRolloutGroups(t *testing.T) {
 	rack := func(host string) string { return string(host[3]%2 + 'a') }
@@ -421,7 +443,6 @@ func TestRolloutGroups(t *testing.T) {
 			time.Sleep(time.Minute) // the first hosts are running
 
 			require.Equal(t, []string{"w001", "w002"}, fleet.runningHosts())
-			fleet.requireEvent(t, "not starting more nodes: the group's limit of 1 is reached: w003, w004")
 			require.NoError(t, wait())
 			require.Equal(t, 2*time.Hour, time.Since(began))
 		})

@@ -258,7 +258,7 @@ function jobNotices({ job, hints = [], losses = {}, next = [], alternatives = []
   ];
   return [
     hasNoOwner(job) && notice('warn', 'No owner', `the last owner was ${job.lastOwner ?? 'not recorded'}`),
-    notice('warn', 'Not starting more nodes', job.waitReason),
+    notice(job.takingTurns ? 'idle' : 'warn', 'Not starting more nodes', job.waitReason),
     notice('warn', 'Suggested limit', job.suggestedLimit && `maxUnavailable ${job.suggestedLimit}`),
     job.state !== 'open' && notice('warn', 'Canceled', job.canceled),
     job.state !== 'done' && notice(job.state === 'deferred' ? 'warn' : 'bad', 'Result', describeResult(job)),
