@@ -28,7 +28,7 @@ type Finding struct {
 	Count  int      // total number of affected nodes
 }
 
-// String returns the finding as one line: "error: kickstarts/a.sh: ... (n1, n2 and 3 more nodes)".
+// String returns the finding as one line: "error: kickstarts/a.sh: ... (n1, n2 and 3 more)".
 func (f Finding) String() string {
 	level := "warning"
 	if f.Severe {
@@ -41,7 +41,7 @@ func (f Finding) String() string {
 	text += f.Text
 
 	if f.Count > len(f.Nodes) {
-		return fmt.Sprintf("%s (%s and %d more nodes)", text, strings.Join(f.Nodes, ", "), f.Count-len(f.Nodes))
+		return fmt.Sprintf("%s (%s and %d more)", text, strings.Join(f.Nodes, ", "), f.Count-len(f.Nodes))
 	}
 	if f.Count > 0 {
 		text += " (" + strings.Join(f.Nodes, ", ") + ")"

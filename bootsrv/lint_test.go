@@ -188,7 +188,7 @@ func TestLint(t *testing.T) {
 	all := fmt.Sprintf("%q", got)
 	require.Contains(t, all, `kickstarts/bad.ign is not JSON (bad-config)`)
 	require.Contains(t, all, `.attr.x is not set: set it for the node or one of its groups (unset-00, unset-01`)
-	require.Contains(t, all, `unset-09 and 2 more nodes)`)
+	require.Contains(t, all, `unset-09 and 2 more)`)
 	require.Contains(t, all, `error: kickstarts/broken.tmpl: invalid template`)
 	require.Contains(t, all, `error: https://host/a: `)
 	require.NotContains(t, all, "hunter2")

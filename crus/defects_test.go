@@ -157,7 +157,7 @@ func TestKnownDefectsOfOriginalCRUS(t *testing.T) {
 
 			err := sc.runSession()
 
-			require.ErrorContains(t, err, "failed_label: the group failed has 1 nodes: empty it")
+			require.ErrorContains(t, err, "failed_label: the group failed has nodes: empty it")
 			require.Equal(t, sc.nodes[:1], sc.GroupMembers("failed"))
 		},
 		"15 does not say which node failed": func(t *testing.T, sc *scenario) {

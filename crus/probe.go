@@ -49,7 +49,7 @@ func (s Session) probeNodes(ctx context.Context, states []Node) ([]probeResult, 
 
 	errs = slices.DeleteFunc(errs, func(err error) bool { return err == nil })
 	if len(errs) > 0 {
-		return probed, fmt.Errorf("%d nodes are upgraded because their image is unknown, such as %w",
+		return probed, fmt.Errorf("nodes whose image is unknown are upgraded (%d in all), such as %w",
 			len(errs), errs[0])
 	}
 	return probed, nil

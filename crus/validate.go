@@ -115,7 +115,7 @@ func (s Session) selectNodes(ctx context.Context, problems FieldErrors) (field s
 		case isStarting && len(members) == 0:
 			problems.addProblem(g.field, fmt.Sprintf("the group %s has no nodes: add the nodes to upgrade", g.label))
 		case !isStarting && len(members) > 0:
-			problems.addProblem(g.field, fmt.Sprintf("the group %s has %d nodes: empty it", g.label, len(members)))
+			problems.addProblem(g.field, fmt.Sprintf("the group %s has nodes: empty it", g.label))
 		case isStarting:
 			nodes = members
 		}

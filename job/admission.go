@@ -203,8 +203,8 @@ func (w openWork) checkNewJob(ctx context.Context, r *scheduler.Rollout, now tim
 		}
 	}
 	if len(hosts) > 0 && len(claimed) == len(hosts) {
-		return nil, lifecycle.Conflict.Errorf("all %d nodes belong to other jobs; %s: %w",
-			len(hosts), hosts[0], claimed[hosts[0]])
+		return nil, lifecycle.Conflict.Errorf("every selected node belongs to another job; %s: %w",
+			hosts[0], claimed[hosts[0]])
 	}
 	return claimed, nil
 }

@@ -194,7 +194,7 @@ func (v *validation) runSuite(ctx context.Context, suite *Suite) error {
 	tests, err := v.task.site.Platform.Tests.Run(within, v.task, suite.Name)
 	if err == nil && !slices.ContainsFunc(tests, func(t Test) bool { return !t.Skipped }) {
 		err = lifecycle.Internal.Errorf(
-			"none of the suite's %d tests was run: check the suite's file and its variables", len(tests))
+			"none of the suite's tests was run: check the suite's file and its variables")
 	}
 
 	if ctx.Err() != nil { // An interrupted attempt must not overwrite the previous result.

@@ -111,7 +111,7 @@ func (p *plugin) pullNexusImages(t ncn.Task, images []string) []lifecycle.Step {
 	pull := nexusPull{machine: machineOf(t), log: &p.pulls, job: t.Job}
 	return []lifecycle.Step{{
 		Effect: lifecycle.Idempotent, Timeout: capacityTimeout(pull.site) + time.Minute,
-		Summary: fmt.Sprintf("pull %d images on the other workers so that Nexus can move to any of them", len(images)),
+		Summary: "pull the Nexus images on the other workers so that Nexus can move to any of them",
 		Help:    "Check the container runtime of the worker that the reason names, and the registry.",
 		Do:      func(ctx context.Context) error { return pull.pullWithRetry(ctx, images) },
 	}}

@@ -269,8 +269,8 @@ func (p *plugin) checkNoLegacyEtcdClusters(ctx context.Context, t ncn.Task) erro
 		Group: "etcd.database.coreos.com", Version: "v1beta2", Resource: "etcdclusters",
 	})
 	if len(clusters) > 0 {
-		return lifecycle.Precondition.Errorf("%d EtcdCluster objects, such as %s, would stop working with this image; "+
-			"convert them to the Bitnami chart first", len(clusters), clusters[0].Name)
+		return lifecycle.Precondition.Errorf("EtcdCluster objects, such as %s, would stop working with this image; "+
+			"convert them to the Bitnami chart first", clusters[0].Name)
 	}
 	return err
 }

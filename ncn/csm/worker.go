@@ -157,8 +157,8 @@ func (p *plugin) checkEnoughServers(ctx context.Context, t ncn.Task, feature str
 	if headroom > 0 {
 		advice += ", or run fewer nodes at once"
 	}
-	return lifecycle.Precondition.Errorf("compute nodes need %d other workers that serve %s, but have %d; %s",
-		minServers+headroom, what, serving, advice)
+	return lifecycle.Precondition.Errorf("too few other workers serve %s: compute nodes need %d, but have %d; %s",
+		what, minServers+headroom, serving, advice)
 }
 
 func (p *plugin) servesComputeNodes(ctx context.Context, worker machine, feature string) (bool, error) {

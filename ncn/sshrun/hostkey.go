@@ -120,8 +120,8 @@ func (v *hostKeyVerifier) verifyHostKey(key ssh.PublicKey) error {
 			return nil
 		}
 		return v.newDeniedError(key,
-			"it matches none of the %d keys that the plan accepts for this node: another machine responds there, "+
-				"or the node was reinstalled", len(v.pins))
+			"it matches none of the keys that the plan accepts for this node: another machine responds there, "+
+				"or the node was reinstalled")
 	}
 
 	if cert, ok := key.(*ssh.Certificate); ok {

@@ -28,7 +28,7 @@ func (p Pool) Take(
 	}
 
 	const what = "a free reboot slot"
-	lifecycle.NotifyWaiting(ctx, what, fmt.Sprintf("reboot commands are running for %d other nodes", cap(p)))
+	lifecycle.NotifyWaiting(ctx, what, fmt.Sprintf("the limit of %d is reached", cap(p)))
 	defer lifecycle.NotifyWaitEnded(ctx, what)
 
 	for {

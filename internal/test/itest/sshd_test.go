@@ -137,7 +137,7 @@ func TestSSHDTrust(t *testing.T) {
 			change:  func(*sshrun.Config) {},
 			pins:    []string{formatPublicKey(stranger.PublicKey())},
 			kind:    lifecycle.Denied,
-			wantErr: "none of the 1 keys",
+			wantErr: "none of the keys",
 		},
 		"wrong user": {
 			change:  func(c *sshrun.Config) { c.Signers = []ssh.Signer{stranger} },

@@ -92,7 +92,7 @@ func (p placementGroups) whyNeeded(cluster cephOSDs, node string) string {
 	}
 
 	if p.unfound > 0 {
-		return fmt.Sprintf("%d objects are unfound", p.unfound)
+		return fmt.Sprintf("Ceph has unfound objects (%d)", p.unfound)
 	}
 	for _, g := range p.all {
 		if !g.hasCompleteCopies() {

@@ -273,7 +273,7 @@ func (c cephOSDs) checkOthersCanHoldData(node string) error {
 		if pool.Size > hosts {
 			return lifecycle.Precondition.Errorf(
 				"Ceph cannot tolerate the loss of the node's OSDs: the pool %s has %d copies on as many "+
-					"nodes, and %d other nodes have OSDs in service; add a storage node first",
+					"nodes, and too few other nodes (%d) have OSDs in service; add a storage node first",
 				pool.Name, pool.Size, hosts)
 		}
 	}

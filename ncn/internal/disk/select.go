@@ -360,7 +360,7 @@ func (s *Selection) addSystemVolumes(own Layout, d *Device) {
 // on an OSD disk. The boot uses the two smallest disks.
 func (s *Selection) checkSystemDisksSmallest() error {
 	if len(s.System) != 2 {
-		return newRefusal("the running system is on %d disks, but must be on 2", len(s.System))
+		return newRefusal("the running system must be on 2 disks, but is on %d", len(s.System))
 	}
 	for _, osd := range s.Kept {
 		for _, system := range s.System {

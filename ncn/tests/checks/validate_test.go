@@ -344,19 +344,19 @@ func TestValidateErrors(t *testing.T) {
 				s.Exec = withSuiteOutput(s.Exec, `{"results":[],"summary":{"test-count":0,"failed-count":0}}`)
 			},
 			wantKind: lifecycle.Internal,
-			wantText: "none of the suite's 0 tests",
+			wantText: "none of the suite's tests",
 		},
 		"a tester that reports no test": {
 			setup:    func(_ *fakes.Cluster, s *ncn.Site) { s.Platform.Tests = fixedTester{} },
 			wantKind: lifecycle.Internal,
-			wantText: "none of the suite's 0 tests",
+			wantText: "none of the suite's tests",
 		},
 		"a tester that ran none": {
 			setup: func(_ *fakes.Cluster, s *ncn.Site) {
 				s.Platform.Tests = fixedTester{{Title: "a", Skipped: true}}
 			},
 			wantKind: lifecycle.Internal,
-			wantText: "none of the suite's 1 tests",
+			wantText: "none of the suite's tests",
 		},
 		"access to the credentials is denied": {
 			setup: func(_ *fakes.Cluster, s *ncn.Site) {
