@@ -214,7 +214,9 @@ func (s *Service) fillStepBlockers(ctx context.Context, hosts []HostStatus) erro
 			return lifecycle.Wrap(err, h.Name)
 		}
 		for _, step := range run.Steps {
-			h.Blocker = cmp.Or(h.Blocker, step.Blocker)
+			if step.Blocker != "" {
+				h.Blocker, h.Step = step.Blocker, run.Step
+			}
 		}
 	}
 	return nil

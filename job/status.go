@@ -102,6 +102,7 @@ type HostStatus struct {
 	// Steps are the steps of the host's run. Only [WithSteps] and [Service.Preview] set them.
 	Steps []journal.StepStatus `json:"steps,omitempty"`
 	// Step is the 1-based index in Steps that the run has reached: see [journal.Status].Step.
+	// [WithOverview] sets it only if Blocker is the wait of a step.
 	Step int `json:"step,omitempty"`
 	// Blocker is what a running host is waiting for, and why. It is empty while the job has no
 	// owner. [WithOverview] reports the blocker of a step for the first 20 running hosts, and

@@ -270,9 +270,11 @@ function jobNotices({ job, hints = [], losses = {}, next = [], alternatives = []
   ];
 }
 
-// describeResult omits the causes, because the list of failed nodes already shows them.
+// describeResult omits what the list of failed nodes already shows: their causes, and that they have failed.
 function describeResult(job) {
-  return job.hosts.some(hasFailed) ? job.halted : job.message;
+  const failed = job.hosts.filter(hasFailed);
+  if (failed.length === 0) return job.message;
+  return failed.some((host) => job.halted?.endsWith(`${host.name} failed`)) ? '' : job.halted;
 }
 
 function lossItem({ id, description, remedy, accepted }) {
@@ -341,11 +343,12 @@ function summarize(host) {
 }
 
 function describeHost(host, { steps, step: reached }) {
+  const isWaitOfStep = host.step > 0 && steps.length > 0; // the steps were read later, so they are more current
   const step = steps.find((s) => s.current) ?? (hasFailed(host) && steps.find((s) => s.outcome === 'failed'));
   return [
     steps.length > 0 && `${reached}/${steps.length} `,
     step ? [el('b', step.id), ': ', step.summary, describeWait(step)] : summarize(host),
-    host.blocker !== step?.blocker && describeWait(host),
+    !isWaitOfStep && describeWait(host),
   ];
 }
 

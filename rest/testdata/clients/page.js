@@ -91,6 +91,7 @@ await withPage(ORIGIN, async (page) => {
       `POST /lifecycle/jobs/${id}/continue   # the same over HTTP`]);
   assert.deepEqual(await page.locator('.next b').allTextContents(), ['Next', 'Then', 'Or']);
   assert.equal(await page.locator('.notice', { hasText: 'wipe: ' }).count(), 1, 'the cause is shown once');
+  assert.equal(await page.locator('.notice', { hasText: 'ncn-w003 failed' }).count(), 1, 'the node is named once');
   await see('#tolerance', 'etcd can tolerate the loss of 1 master');
   await page.click('.notice.bad a');
   await see(`${row('ncn-w003')} [data-step="wipe"]`, /failed.*Hint/);
@@ -128,11 +129,22 @@ await withPage(ORIGIN, async (page) => {
   assert.equal(await page.locator('.map a').count(), 1000);
   assert.ok(runs.size > 0 && runs.size <= 25, `${runs.size} runs were read`);
   await shoot('thousand');
+  const [booting, id1000] = [page.url(), await page.innerText('h1 small')];
+  const oldJob = await (await page.waitForResponse(`**/jobs/${id1000}`)).text();
   await page.click('nav >> text=2 failed');
   await see('nav', 'page 1 of 1');
   assert.deepEqual(await page.locator('.hosts .badge').allInnerTexts(), ['failed', 'failed']);
   await play('all compute nodes');
   await see('.figures', '998 of 1,000 done');
+
+  // The page reads a job before its runs, which may have moved on in between.
+  await page.route(`**/jobs/${id1000}`, (route) => route.fulfill({ body: oldJob }));
+  await page.goto(booting);
+  await see('.hosts tr', /running.*7\/7/);
+  assert.deepEqual(await page.locator('.waits').allInnerTexts(), []);
+  await page.unrouteAll({ behavior: 'wait' });
+  await see('.figures', '998 of 1,000 done');
+
   await page.locator('.map a').last().click();
   await see('nav', 'page 40 of 40');
   await see('.steps', 'done');
