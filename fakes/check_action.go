@@ -121,10 +121,11 @@ func (r nodeRun) hasSettled(hook siteHook) bool {
 // hasPassedThrough reports whether a successful run has reached the point at which the action or
 // check is due. An action that the spec names must run in any case.
 func (r nodeRun) hasPassedThrough(hook siteHook) bool {
+	hasReturned := r.hasSucceeded(stepid.Uncordon) || r.hasSucceeded(stepid.Return)
 	hasVerified := r.hasSucceeded(stepid.WaitHealthy) || r.hasSucceeded(stepid.Healthy)
 	switch {
 	case hook.Phase == ncn.Returned:
-		return hasVerified && r.hasSucceeded(stepid.Uncordon) && !r.facts.UpToDate
+		return hasVerified && hasReturned && !r.facts.UpToDate
 	case hook.Phase != "" && hook.Named:
 		return true
 	case hook.Phase != "" && r.facts.UpToDate: // the job's own disruption is over, or was not needed
@@ -134,7 +135,7 @@ func (r nodeRun) hasPassedThrough(hook siteHook) bool {
 	case hook.Phase == ncn.Join && r.Kind == "ncn.post-rebuild-kube":
 		return r.facts.Joins
 	case hook.Before == ncn.NextNode && r.facts.AwaitsLaterOperation:
-		return r.hasSucceeded(stepid.Uncordon)
+		return hasReturned
 	case hook.Phase == ncn.Off:
 		return r.hasSucceeded(stepid.PowerOff)
 	}

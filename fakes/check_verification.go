@@ -214,7 +214,7 @@ func (c *Cluster) noteResult(ctx context.Context, call Call, err error) {
 			v.givenUpAt = c.clock.Now()
 			m.resetShareIfInService()
 		}
-	case step == stepid.Uncordon, strings.HasPrefix(step, stepid.SettlePrefix): // storage nodes have no cordon
+	case stepid.IsReturn(step), strings.HasPrefix(step, stepid.SettlePrefix): // storage nodes have no cordon
 		maps.DeleteFunc(v.scripts, func(_ string, item *pendingItem) bool { return plan.spec.Waive[item.Name] != "" })
 		if m.up && len(v.listPending(ncn.Return)) == 0 {
 			v.changedBy = ""
@@ -229,7 +229,7 @@ func (c *Cluster) noteResult(ctx context.Context, call Call, err error) {
 // listVerificationSteps returns the steps between the lifting of the taint and the uncordon.
 func listVerificationSteps(plan *lifecycle.Plan) (ids []string) {
 	for _, s := range plan.Steps {
-		if s.ID == stepid.Uncordon {
+		if stepid.IsReturn(s.ID) {
 			break
 		}
 		ids = append(ids, s.ID)

@@ -126,7 +126,7 @@ func (a *hostAttempts) addRun(records []journal.Record) {
 
 	// A standalone drain may be repeated, because it only does again what its caller asked for.
 	// A drain that is followed by an uncordon is part of a disruption.
-	_, returnsHost := steps[stepid.Uncordon]
+	returnsHost := slices.ContainsFunc(run.Steps, func(s journal.StepStatus) bool { return stepid.IsReturn(s.ID) })
 	for _, r := range records {
 		a.activity = append(a.activity, r.Time)
 		if r.Outcome == lifecycle.OutcomeFailed { // without an intent, such a step has changed nothing

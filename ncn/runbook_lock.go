@@ -64,7 +64,7 @@ func (res *reservation) lockBefore(ctx context.Context, next string) *disruption
 		lock.Stage = disruption.Changed
 		lock.NeedsTaint = true
 		lock.Unfit = true
-	case step.Succeeded(ctx, stepid.Uncordon):
+	case hasReturnedToService(ctx):
 		lock.Stage = disruption.Returned
 		lock.Unfit = false
 		lock.Unfinished = ""
@@ -118,7 +118,7 @@ func (res *reservation) listPendingItems(
 	hasChanged bool,
 ) []disruption.PendingItem {
 	p := res.runbook.procedure
-	hasReturned := step.Succeeded(ctx, stepid.Uncordon)
+	hasReturned := hasReturnedToService(ctx)
 	pendingItems := slices.DeleteFunc(slices.Clone(inherited), func(item disruption.PendingItem) bool {
 		if selectedOf(item).isWaivedBy(p.spec.Waive) {
 			return hasReturned || hasChanged

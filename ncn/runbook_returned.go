@@ -91,7 +91,7 @@ func requireSuccessOf(ids []string) step.Check {
 // isAbandonedUnchanged reports whether the run is ending early, with a node that it has at most
 // drained and that no earlier run has left unverified.
 func (r *runbook) isAbandonedUnchanged(ctx context.Context) bool {
-	if step.Succeeded(ctx, stepid.Uncordon) || step.Succeeded(ctx, r.steps[len(r.steps)-1].ID) {
+	if hasReturnedToService(ctx) || step.Succeeded(ctx, r.steps[len(r.steps)-1].ID) {
 		return false
 	}
 
@@ -119,4 +119,8 @@ func (r pastRun) hasReturnedUnchanged() bool {
 	return slices.ContainsFunc(r.facts.Actions, func(a plannedAction) bool {
 		return slices.ContainsFunc(a.Steps, hasRun)
 	})
+}
+
+func hasReturnedToService(ctx context.Context) bool {
+	return step.Succeeded(ctx, stepid.Uncordon) || step.Succeeded(ctx, stepid.Return)
 }

@@ -97,8 +97,7 @@ func TestRoutesThatServeStandaloneHosts(t *testing.T) {
 			got := srv.sendLine(ids.Replace(request))
 
 			require.Equal(t, 200, got.code, got.body)
-			text := strings.ReplaceAll(got.body, `"id":"uncordon"`, "") // step IDs are the same for all roles
-			require.NotRegexp(t, `(?i)\bpods?\b|cordon|drain|kube`, text)
+			require.NotRegexp(t, `(?i)\bpods?\b|cordon|drain|kube`, got.body)
 		})
 	}
 	require.Empty(t, l.Violations())

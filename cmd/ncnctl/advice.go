@@ -68,6 +68,7 @@ func (e *commandError) selectReportedHost(s job.Status) {
 	}
 
 	h := s.Hosts[i]
+	e.steps = h.Steps
 	e.nodes = []ncn.NodePreview{{Node: h.Name, Losses: advice.Losses(h)}}
 	isComputeUpgrade := s.Kind == (crus.Spec{}).JobKind()
 	switch {

@@ -210,7 +210,7 @@ func TestAdviceWarnsThatContinueRepeatsAnActionWithAnUnknownOutcome(t *testing.T
 
 			stdout, _ := o.expect(exitOK, "show ncn-w001")
 
-			require.Regexp(o.t, `(?m)^ncn-w001: action-fw: .*`+warning, parseAdvice(stdout).hintText())
+			require.Regexp(o.t, `(?m)^ncn-w001: action fw: .*`+warning, parseAdvice(stdout).hintText())
 		})
 	})
 

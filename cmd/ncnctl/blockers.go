@@ -130,7 +130,8 @@ func (l *blockerList) addDryRun(h job.HostStatus, verdict error) {
 			l.add(onlyWarns, h.Name, step.Message)
 		}
 		if step.Outcome == lifecycle.OutcomeRefused {
-			l.add(wouldBeRefused, h.Name, step.ID+": "+step.Message).markVerdictIf(isVerdict)
+			cause := advice.StepName(step.ID, step.Summary) + ": " + step.Message
+			l.add(wouldBeRefused, h.Name, cause).markVerdictIf(isVerdict)
 			isVerdict = false // a host's error is its first refusal
 		}
 	}

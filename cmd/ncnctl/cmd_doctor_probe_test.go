@@ -69,6 +69,6 @@ func TestMaintainWarnsIfItCannotProbe(t *testing.T) {
 
 		require.NotContains(o.t, permitted, "WARNING")
 		require.Contains(o.t, preview, "WARNING")
-		require.Regexp(o.t, `check-new-pods.*did not check`, stdout+stderr)
+		require.Regexp(o.t, `new-pods.*did not check`, stdout+stderr)
 	})
 }

@@ -204,6 +204,7 @@ func (a *app) printHostProgress(s job.Status, h job.HostStatus) {
 		printSteps(out, s, h)
 	} else {
 		printPhases(out, s, h)
+		h.Message = advice.WithStepNames(h.Message, h.Steps)
 	}
 
 	message := firstLine(h.Message)
@@ -227,7 +228,7 @@ func printPhases(out *console, s job.Status, h job.HostStatus) {
 		switch {
 		case isRunning && last.outcome == "":
 			out.printLines(checklist.formatRow("", p.title, formatDuration(p.duration(time.Now()))))
-			out.printLines(checklist.formatDetail(last.summary))
+			out.printLines(checklist.formatDetail(p.describeStep()))
 		case p.isWorthShowing():
 			out.printLines(checklist.formatRow(p.outcome(), p.title, p.describeEnd()))
 		}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/advice"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -28,12 +29,13 @@ const (
 // result, host, code and the next command of help are derived from it by default.
 type commandError struct {
 	err    error
-	cause  string            // the text after "Error:"
-	result string            // a sentence about how the command ended
-	nodes  []ncn.NodePreview // the nodes whose losses are listed
-	host   string            // the node whose state is printed
-	state  string            // a sentence about a host that is not a management node
-	spared string            // what the job has verifiably not done to the host: "rebooted" or "erased"
+	cause  string               // the text after "Error:"
+	result string               // a sentence about how the command ended
+	nodes  []ncn.NodePreview    // the nodes whose losses are listed
+	host   string               // the node whose state is printed
+	state  string               // a sentence about a host that is not a management node
+	spared string               // what the job has verifiably not done to the host: "rebooted" or "erased"
+	steps  []journal.StepStatus // the host's steps, which the cause may name
 	help   advice.Text
 	code   int // the exit code
 

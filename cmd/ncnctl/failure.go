@@ -32,7 +32,11 @@ func (a *app) printFailure(ctx context.Context, err error) int {
 	if out.hasWritten() || a.stdout.hasWritten() {
 		out.printBlankLine()
 	}
-	printCause(out, failure.listCauses())
+	causes := failure.listCauses()
+	if !a.Verbose {
+		causes[0] = advice.WithStepNames(causes[0], failure.steps)
+	}
+	printCause(out, causes)
 	if !failure.hasShownLosses {
 		for _, n := range failure.nodes {
 			printLosses(out, "", n.Node, n.Losses)

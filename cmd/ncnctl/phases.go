@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/advice"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -24,32 +25,33 @@ const drainStep = "drain"
 // phaseTitles has the steps that begin a phase. Any other step belongs to the phase before it, so a
 // new step needs no entry.
 var phaseTitles = map[string]string{
-	"identify":         "Preflight checks",
-	"wait-capacity":    "Preflight checks",
-	"record":           "Preflight checks",
-	drainStep:          "Drain",
-	"osds-drain":       "Drain OSDs",
-	"ceph-noout":       "Stop Ceph",
-	"stop-for-backup":  "Backup",
-	"backup":           "Backup",
-	"etcd-leave":       "Leave etcd",
-	"wipe":             "Wipe",
-	"power-off":        "Power off",
-	"power-on":         "Power on",
-	"reboot":           "Reboot",
-	"admit":            "Install",
-	"boot":             "Boot",
-	"stop-for-restore": "Restore",
-	"restore":          "Restore",
-	"kubeadm-join":     "Rejoin cluster",
-	"api-server":       "Rejoin cluster",
-	"rejoin":           "Rejoin cluster",
-	"ceph-return":      "Rejoin cluster",
-	"configured":       "Configure",
-	"wait-healthy":     "Health checks",
-	"verify":           "Health checks",
-	"uncordon":         "Return to service",
-	"resume":           "Return to service",
+	"identify":          "Preflight checks",
+	"wait-capacity":     "Preflight checks",
+	"record":            "Preflight checks",
+	drainStep:           "Drain",
+	"osds-drain":        "Drain OSDs",
+	"ceph-noout":        "Stop Ceph",
+	"stop-for-backup":   "Backup",
+	"backup":            "Backup",
+	"etcd-leave":        "Leave etcd",
+	"wipe":              "Wipe",
+	"power-off":         "Power off",
+	"power-on":          "Power on",
+	"reboot":            "Reboot",
+	"admit":             "Install",
+	"boot":              "Boot",
+	"stop-for-restore":  "Restore",
+	"restore":           "Restore",
+	"kubeadm-join":      "Rejoin cluster",
+	"api-server":        "Rejoin cluster",
+	"rejoin":            "Rejoin cluster",
+	"ceph-return":       "Rejoin cluster",
+	"configured":        "Configure",
+	"wait-healthy":      "Health checks",
+	"verify":            "Health checks",
+	"uncordon":          "Return to service",
+	"return-to-service": "Return to service",
+	"resume":            "Return to service",
 }
 
 // phaseTitlesOf returns the phase titles for a job. With --no-drain, the drain step only cordons.
@@ -86,6 +88,8 @@ type stepProgress struct {
 	isWarning bool
 }
 
+func (s stepProgress) name() string { return advice.StepName(s.id, s.summary) }
+
 // phase is a sequence of steps that is shown as one line, such as "Drain".
 type phase struct {
 	title string
@@ -102,6 +106,9 @@ func groupIntoPhases(steps []stepProgress, titles map[string]string) (phases []p
 		title := cmp.Or(titles[step.id], current)
 		isMinor := false
 		action, isAction := strings.CutPrefix(step.id, "action-")
+		if !isAction {
+			action, isAction = strings.CutPrefix(step.id, "up-after-")
+		}
 		switch {
 		case hasFailed, isCleanupStep(step.id):
 			title, isMinor = cleanupTitle, true
@@ -113,8 +120,10 @@ func groupIntoPhases(steps []stepProgress, titles map[string]string) (phases []p
 			current = title
 		case strings.HasPrefix(step.id, "check-"):
 			title = "Checks"
+		case strings.HasPrefix(step.id, "settle-"):
+			title, isMinor = "Checks", true
 		default:
-			title, isMinor = step.id, true
+			title, isMinor = step.name(), true
 		}
 
 		if len(phases) == 0 || phases[len(phases)-1].title != title {
@@ -177,6 +186,14 @@ func (p phase) isWorthShowing() bool {
 	return !p.isMinor || p.duration(time.Time{}) >= quickPhase
 }
 
+// describeStep returns the summary of the phase's last step, unless the phase is named after it.
+func (p phase) describeStep() string {
+	if summary := p.steps[len(p.steps)-1].summary; summary != p.title {
+		return summary
+	}
+	return ""
+}
+
 // describeEnd returns a text such as "2s" or "timed out after 15m". The cause of a failure is left
 // to the error report.
 func (p phase) describeEnd() string {
@@ -197,11 +214,7 @@ func (p phase) describeEnd() string {
 	case lifecycle.Canceled:
 		text = "canceled"
 	}
-	text += " after " + formatDuration(max(0, step.end.Sub(step.start)))
-	if !step.isMain && len(p.steps) > 1 {
-		text += " (step " + step.id + ")"
-	}
-	return text
+	return text + " after " + formatDuration(max(0, step.end.Sub(step.start)))
 }
 
 // listBegunSteps returns the steps of a host's status that have begun. The journal has one time for

@@ -221,7 +221,7 @@ func (p *progressDisplay) applyNodeEvent(e lifecycle.Event) {
 		n.endStep(e)
 		p.view.stepChanged(n)
 		if e.Outcome == lifecycle.OutcomeFailed {
-			j.noteFailure(n, e.Step+": "+e.Detail, e.Time)
+			j.noteFailure(n, n.steps[len(n.steps)-1].name()+": "+e.Detail, e.Time)
 		}
 	case lifecycle.EventHostEnd:
 		p.showEndedPhases(j, n, groupIntoPhases(n.steps, n.titles))

@@ -65,7 +65,7 @@ func (v *checklistView) formatRunningNode(j *jobProgress, n *nodeProgress, now t
 	detail := ""
 	if j.hasOneNode() {
 		lines = v.formatRow("", p.title, elapsed)
-		detail = p.steps[len(p.steps)-1].summary
+		detail = p.describeStep()
 	}
 	if n.wait.hasLasted(minVisibleWait, now) {
 		detail = n.wait.text
@@ -93,7 +93,7 @@ func (v *checklistView) printWarning(node string, step stepProgress, hasNodeFail
 	// The report of a failure says that the node is out of service, and how to return it.
 	isReportedLater := step.id == unlockStep && hasNodeFailed
 	if step.isWarning && !isReportedLater {
-		v.out.printLines(v.formatMarked("!", text.FgYellow, node+": "+step.id+": "+step.message))
+		v.out.printLines(v.formatMarked("!", text.FgYellow, node+": "+step.name()+": "+step.message))
 	}
 }
 

@@ -38,8 +38,10 @@ func (v *logView) message(at time.Time, text string) {
 func (v *logView) stepChanged(n *nodeProgress) {
 	step := n.steps[len(n.steps)-1]
 	switch {
-	case step.isWarning:
+	case step.isWarning && v.isVerbose:
 		v.print(step.end, n.name, step.id, "warning", step.message)
+	case step.isWarning:
+		v.print(step.end, n.name, step.name(), "warning", step.message)
 	case !v.isVerbose: // phaseEnded prints a summary instead
 	case step.outcome == "":
 		v.print(step.start, n.name, step.id, step.summary)

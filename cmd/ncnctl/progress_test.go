@@ -200,8 +200,8 @@ func TestWaitForAnotherNodeIsLoggedWhileOwnNodesRun(t *testing.T) {
 // A renamed step would otherwise slip into the phase before it.
 func TestEveryPhaseBeginsAtARealStep(t *testing.T) {
 	var known []byte
-	for _, file := range []string{"../../ncn/testdata/plans.txt", "../../crus/noderun.go"} {
-		text, err := os.ReadFile(file)
+	for _, file := range []string{"ncn/testdata/plans.txt", "crus/noderun.go", "internal/stepid/stepid.go"} {
+		text, err := os.ReadFile("../../" + file)
 		require.NoError(t, err)
 		known = append(known, text...)
 	}
@@ -213,8 +213,9 @@ func TestEveryPhaseBeginsAtARealStep(t *testing.T) {
 
 func TestPhasesOfActionsAndUnknownSteps(t *testing.T) {
 	var steps []stepProgress
-	for id := range strings.FieldsSeq("drain taint action-bios/copy action-bios/flash check-own networking unlock") {
-		steps = append(steps, stepProgress{id: id})
+	const ids = "drain taint action-bios/copy action-bios/flash up-after-bios check-own boot-id settle-own unlock"
+	for id := range strings.FieldsSeq(ids) {
+		steps = append(steps, stepProgress{id: id, summary: "a summary"})
 	}
 
 	var titles []string
@@ -222,7 +223,7 @@ func TestPhasesOfActionsAndUnknownSteps(t *testing.T) {
 		titles = append(titles, p.title)
 	}
 
-	require.Equal(t, []string{"Drain", "Action bios", "Checks", "networking", "Cleanup"}, titles)
+	require.Equal(t, []string{"Drain", "Action bios", "Checks", "a summary", "Checks", "Cleanup"}, titles)
 }
 
 // A job can get more hosts between two polls of a watch.

@@ -241,7 +241,7 @@ func formatHostStateCounts(s job.Status) string {
 // describeHostProgress returns a running node's current step, or else the node's message. A failure
 // is shown immediately, even while the cleanup steps are still running.
 func describeHostProgress(h job.HostStatus) string {
-	message := firstLine(h.Message)
+	message := advice.WithStepNames(firstLine(h.Message), h.Steps)
 	if h.Idle {
 		return "nothing to do"
 	}
@@ -253,7 +253,7 @@ func describeHostProgress(h job.HostStatus) string {
 	}
 	for _, step := range h.Steps {
 		if step.Running {
-			return step.ID + ": " + step.Summary
+			return step.Summary
 		}
 	}
 	return message

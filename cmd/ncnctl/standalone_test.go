@@ -20,9 +20,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// clusterWords must not appear in the output for standalone hosts. The ID of the step "uncordon"
-// is the same for all roles.
-const clusterWords = `(?i)\bpods?\b|\bcordon|uncordon(ed|ing| \w)|drain|evict|kube|etcd|\bOSD|worker|master`
+// clusterWords must not appear in the output for standalone hosts.
+const clusterWords = `(?i)\bpods?\b|cordon|drain|evict|kube|etcd|\bOSD|worker|master`
 
 // hostOperator works on three standalone hosts that run nginx behind a load balancer.
 type hostOperator struct {
@@ -132,6 +131,29 @@ func TestCommandsOnStandaloneHosts(t *testing.T) {
 				isOld := func(id string) bool { return slices.Contains(before, id) }
 				require.Len(o.t, slices.DeleteFunc(o.listBootIDs(), isOld), wantBoots)
 				require.Empty(o.t, o.locks())
+			})
+		})
+	}
+}
+
+func TestOnlyLogsAndVerboseOutputHaveStepIDs(t *testing.T) {
+	codeByStep := map[string]int{
+		"safe-to-stop": exitDeferred, "up-after-patch": exitFailed, "check-services": exitFailed,
+		"settle-healthy": exitFailed,
+	}
+	for step, code := range codeByStep {
+		t.Run(step, func(t *testing.T) {
+			onHosts(t, func(o hostOperator) {
+				o.failAt("host1", step)
+
+				progress := o.expectHostOutput(code, "reboot host1 host2 --action patch")
+				id := o.newestJob().ID
+
+				require.NotContains(o.t, progress, step)
+				require.NotContains(o.t, o.expectHostOutput(exitOK, "show "+id), step)
+				require.NotContains(o.t, o.expectHostOutput(exitOK, "show host1"), step)
+				require.Contains(o.t, o.expectHostOutput(exitOK, "show host1 --verbose"), step)
+				require.Contains(o.t, o.expectHostOutput(exitOK, "logs host1"), step)
 			})
 		})
 	}

@@ -177,13 +177,13 @@ func describeInterruptedHost(s job.Status, h job.HostStatus) string {
 			continue
 		}
 		if step.Effect != lifecycle.Read {
-			last = step.ID + " (" + cmp.Or(string(step.Outcome), "interrupted") + ")"
+			last = advice.StepName(step.ID, step.Summary) + " (" + cmp.Or(string(step.Outcome), "interrupted") + ")"
 		}
 		if step.Effect != lifecycle.Read && step.Outcome == lifecycle.OutcomeDone {
 			hasChanged = true
 		}
 		if step.Disrupts {
-			disruptions = append(disruptions, step.ID)
+			disruptions = append(disruptions, advice.StepName(step.ID, step.Summary))
 		}
 	}
 

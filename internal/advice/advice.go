@@ -28,6 +28,7 @@ func Render(s job.Status, movesJournal bool, format func(args ...string) string)
 			if len(failed) == 1 && a.Host == "" { // the job's only error already names the step
 				a.Step = ""
 			}
+			a.Step = nameStepOf(s.Hosts, a.Step)
 			t.Hints = append(t.Hints, Hint(a))
 		case job.RemedySetOption:
 			t.Hints = append(t.Hints, OptionHint(a.Options))

@@ -57,7 +57,7 @@ func (e *executor) withoutRepeatedCause(s lifecycle.Step, err error) error {
 	if first == "" || e.results[first].Message != e.results[s.ID].Message {
 		return err
 	}
-	return fmt.Errorf("%s failed for the same reason%.0w", s.ID, err)
+	return fmt.Errorf("the cleanup failed for the same reason%.0w", err)
 }
 
 // recordEarlyEndCause records that the run is ending early. A resumed run then starts no further

@@ -3,6 +3,8 @@
 // that never ran. The IDs are stored in journals, so their values must not change.
 package stepid
 
+import "github.com/ncnkit/lifecycle"
+
 // Steps before the disruption.
 const (
 	UpToDate     = "up-to-date"
@@ -44,8 +46,20 @@ const (
 	WaitHealthy = "wait-healthy"
 	Healthy     = CheckPrefix + "healthy"
 	Uncordon    = "uncordon"
+	Return      = "return-to-service" // in place of Uncordon on a standalone host, which has no cordon
 	Finish      = "finish"
 )
+
+// IsReturn reports whether the step returns its node to service.
+func IsReturn(id string) bool { return id == Uncordon || id == Return }
+
+// ReturnOf returns the ID of the step that returns a node with the role to service.
+func ReturnOf(role lifecycle.Role) string {
+	if role == lifecycle.Standalone {
+		return Return
+	}
+	return Uncordon
+}
 
 // Steps for a node's files and host services.
 const (

@@ -265,7 +265,7 @@ func (s Service) ReturnStep(before step.Check) lifecycle.Step {
 	}
 
 	return lifecycle.Step{
-		ID: stepid.Uncordon, Effect: lifecycle.Idempotent, Timeout: 2 * step.SettleTimeout,
+		ID: stepid.ReturnOf(s.Node.Machine.Node.Role), Effect: lifecycle.Idempotent, Timeout: 2 * step.SettleTimeout,
 		Summary:      "return " + s.name() + " to service",
 		Help:         help,
 		Precondition: before,

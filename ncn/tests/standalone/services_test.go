@@ -107,7 +107,7 @@ func TestLaterRunsUseTheFirstBaseline(t *testing.T) {
 }
 
 func TestResumedRunKeepsItsBaseline(t *testing.T) {
-	for _, step := range []string{"record-services", "reboot", "check-services", "uncordon"} {
+	for _, step := range []string{"record-services", "reboot", "check-services", "return-to-service"} {
 		rig.Subtest(t, "after "+step, sshOnly(1), func(t *testing.T, f *rig.Fixture) {
 			lb := addBalancer(f.Site)
 			service := addRedis(f, "host1")
