@@ -83,6 +83,7 @@ type nodeProgress struct {
 	shownPhases int
 	wait        notice
 	cause       notice // the node's first failure
+	isDeferred  bool
 }
 
 // notice is a text that deserves attention if it lasts, such as the reason for a wait.
@@ -239,6 +240,7 @@ func (p *progressDisplay) endNode(j *jobProgress, n *nodeProgress, e lifecycle.E
 	case lifecycle.OutcomeSkipped, lifecycle.OutcomeUnchanged:
 		j.skipped++
 	case lifecycle.OutcomeDeferred:
+		n.isDeferred = true
 		// A closing window defers all remaining nodes at once. The job's result summarizes them.
 		if len(n.steps) == 0 && !p.app.isServer() {
 			return
@@ -287,6 +289,14 @@ func (j *jobProgress) noteFailure(n *nodeProgress, cause string, at time.Time) {
 		n.cause.set(cause, at)
 		j.failures = append(j.failures, n)
 	}
+}
+
+// labelCause returns the words that introduce the node's cause. A failed step may only defer it.
+func (n *nodeProgress) labelCause() string {
+	if n.isDeferred {
+		return n.name + " was deferred"
+	}
+	return n.name + " failed"
 }
 
 func (n *nodeProgress) beginStep(e lifecycle.Event) {

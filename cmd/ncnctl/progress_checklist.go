@@ -51,7 +51,7 @@ func (v *checklistView) refresh(jobs []*jobProgress, now time.Time) {
 			lines = append(lines, v.formatRunningNode(j, n, now)...)
 		}
 		for _, n := range j.failures[:min(len(j.failures), height)] {
-			lines = append(lines, v.formatText("  ", n.name+" failed: "+n.cause.text)...)
+			lines = append(lines, v.formatText("  ", n.labelCause()+": "+n.cause.text)...)
 		}
 	}
 	v.out.setLiveLines(lines)

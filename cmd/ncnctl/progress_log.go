@@ -94,7 +94,7 @@ func (v *logView) refresh(jobs []*jobProgress, now time.Time) {
 		for _, n := range j.failures {
 			isUnreported := n.cause.printed == "" && !v.isVerbose
 			if isUnreported && n.cause.hasLasted(logLongWaitAfter, now) {
-				v.printNotice(&n.cause, now, n.name+" failed")
+				v.printNotice(&n.cause, now, n.labelCause())
 			}
 		}
 	}

@@ -103,6 +103,24 @@ func TestFailureIsShownDuringALongCleanup(t *testing.T) {
 	}
 }
 
+func TestDeferredNodeIsNotCalledFailed(t *testing.T) {
+	for name, setUp := range map[string]func(*app, *screen){"pipe": inPipe, "screen": onScreen} {
+		t.Run(name, func(t *testing.T) {
+			withDisplay(t, setUp, func(t *testing.T, s *screen, send func(lifecycle.Event)) {
+				send(lifecycle.Event{
+					Type: lifecycle.EventResult, Step: "drain", Outcome: lifecycle.OutcomeFailed, Detail: "a pod stays",
+				})
+
+				send(lifecycle.Event{Type: lifecycle.EventHostEnd, Outcome: lifecycle.OutcomeDeferred})
+				time.Sleep(time.Hour) // the job works on other nodes
+
+				require.Contains(t, s.text(), "a pod stays")
+				require.NotContains(t, s.text(), "worker1 failed")
+			})
+		})
+	}
+}
+
 func TestServerLogsTheCauseOfAFailure(t *testing.T) {
 	withDisplay(t, inServer, func(t *testing.T, s *screen, send func(lifecycle.Event)) {
 		send(lifecycle.Event{Type: lifecycle.EventHostEnd, Outcome: lifecycle.OutcomeFailed, Detail: "no power"})
