@@ -42,8 +42,9 @@ func (d *PreviewDetails) judge(dryRun job.Status) error {
 	return cmp.Or(d.noTurn, dryRun.Err())
 }
 
-// findNodeWithoutTurn returns a blocked node that the job would not wait for, unless a node has an
-// error of its own. The block may be gone by the time that a scheduled job starts.
+// findNodeWithoutTurn returns a node that the job would refuse because other locks use up the
+// limit. It returns none if a node has an error of its own, or if the job is scheduled for later,
+// because the locks may be gone by then.
 func (b batch) findNodeWithoutTurn(nodes []NodePreview) (_ NodePreview, ok bool) {
 	isScheduled := len(b.spec.Policy.Windows) > 0 || b.spec.Policy.NotBefore.After(time.Now())
 	hasOtherError := slices.ContainsFunc(nodes, func(n NodePreview) bool { return n.Err != nil })

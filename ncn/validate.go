@@ -153,7 +153,7 @@ type ValidationError struct {
 // ErrorType implements [lifecycle.DurableError].
 func (*ValidationError) ErrorType() string { return "ncn.ValidationError" }
 
-// Error lists up to five failed tests, and the suites that could not run.
+// Error lists the suites that could not run and then the failed tests, up to five in all.
 func (e *ValidationError) Error() string {
 	failed := e.Report.Failed()
 	total := 0

@@ -193,7 +193,7 @@ func (a *app) failedChecksError(checks []doctorCheck, unknownHosts []unknownHost
 	}
 
 	help := advice.NextRetry(a.formatCommandWithout([]string{trustFlag}), afterFixingCause)
-	if node := findSilentNode(checks); node != "" { // other checks may have failed because of it
+	if node := findUnreachableNode(checks); node != "" { // other checks may have failed because of it
 		help.Next = slices.Insert(help.Next, 0, a.suggest("show", node))
 	}
 	if len(unknownHosts) > 0 {
@@ -205,12 +205,12 @@ func (a *app) failedChecksError(checks []doctorCheck, unknownHosts []unknownHost
 	return &commandError{err: fmt.Errorf("%d of %d checks failed", failures, len(checks)), help: help}
 }
 
-// findSilentNode returns the first node that is down, or that does not respond to SSH while others
-// do. It returns "" if there is none.
-func findSilentNode(checks []doctorCheck) string {
+// findUnreachableNode returns the first node that is down, or that does not respond to SSH while
+// others do. It returns "" if there is none.
+func findUnreachableNode(checks []doctorCheck) string {
 	for _, c := range checks {
-		isSilent := c.Status == string(lifecycle.Unavailable) || c.Status == string(lifecycle.Timeout)
-		seemsDown := c.Name == "ssh" && isSilent && canLogIn(checks)
+		isUnreachable := c.Status == string(lifecycle.Unavailable) || c.Status == string(lifecycle.Timeout)
+		seemsDown := c.Name == "ssh" && isUnreachable && canLogIn(checks)
 		if c.Status == "down" || seemsDown {
 			return c.Node
 		}

@@ -97,13 +97,13 @@ func findFailedSoaks(ctx context.Context, jobs *job.Service) map[string]string {
 	isChangedLater := map[string]bool{}
 	newestFirst, _ := jobs.List(ctx, job.Filter{Limit: 50}) // "jobs" reports an unreadable journal
 	for _, s := range newestFirst {
-		isInSoak := func(h job.HostStatus) bool { return h.State == job.HostDone && !isChangedLater[h.Name] }
+		isLastChange := func(h job.HostStatus) bool { return h.State == job.HostDone && !isChangedLater[h.Name] }
 		mayHaveFailedSoak := s.Halted != "" && s.Policy.Waves.Soak > 0
-		if mayHaveFailedSoak && slices.ContainsFunc(s.Hosts, isInSoak) {
+		if mayHaveFailedSoak && slices.ContainsFunc(s.Hosts, isLastChange) {
 			detailed, _ := jobs.Get(ctx, s.ID, job.WithSteps)
 			for _, a := range detailed.Advice {
 				spec, _ := job.SpecOf[ncn.Spec](job.Status{Kind: a.Kind, Spec: a.Spec})
-				if spec.Op == ncn.OpUnlock && isInSoak(findHost(s, a.Host)) {
+				if spec.Op == ncn.OpUnlock && isLastChange(findHost(s, a.Host)) {
 					jobOf[a.Host] = s.ID
 				}
 			}

@@ -93,7 +93,7 @@ func (a *app) adviseOnView(ctx context.Context, status job.Status, node *ncn.Nod
 	help := a.renderAdvice(withoutAdviceInWaitReason(status))
 	if node != nil {
 		help = withoutProblemsOf(*node, a.adviseOnNode(ctx, *node, status, help))
-		if needsVisit(*node) && status.Owner == "" {
+		if mayNeedManualPowerOn(*node) && status.Owner == "" {
 			help.Hints = append(help.Hints, "Check the node's console. If it is off, turn it on by hand.")
 		}
 	}
@@ -135,24 +135,26 @@ func (a *app) adviseOnNode(ctx context.Context, n ncn.NodeState, s job.Status, j
 		return jobHelp
 	}
 
-	if isReserved := isOpen && h.State == job.HostWaiting; isReserved && len(help.Next) > 0 {
+	isReserved := isOpen && h.State == job.HostWaiting
+	if isReserved && len(help.Next) > 0 {
 		help.Next = slices.Insert(help.Next, 0, a.suggestFor("to make the job release the node", "pause", s.ID, n.Node))
 	}
-	if n.Power == power.Off || needsVisit(n) {
+	if n.Power == power.Off || mayNeedManualPowerOn(n) {
 		help.Next = append(help.Next, a.suggestFor("once the node has booted", "doctor"))
 	}
-	if needsOperator := s.ID != "" && s.State != lifecycle.StateDone && s.Owner == ""; needsOperator {
+	if s.ID != "" && s.State != lifecycle.StateDone && s.Owner == "" { // the job is waiting for an operator
 		help.Details = append(help.Details, a.suggest("show", s.ID))
 	}
 	return help
 }
 
-// needsVisit reports whether a node does not respond, no BMC can tell why, and a boot is harmless.
-func needsVisit(n ncn.NodeState) bool {
-	isSilent := n.Reachability == ncn.NodeUnreachable || n.Reachability == ncn.NodeAlive
+// mayNeedManualPowerOn reports whether to advise turning a node on by hand: it does not respond,
+// its power state is unknown, and booting it cannot erase anything.
+func mayNeedManualPowerOn(n ncn.NodeState) bool {
+	isUnreachable := n.Reachability == ncn.NodeUnreachable || n.Reachability == ncn.NodeAlive
 	needsRepair := func(p ncn.Problem) bool { return p.Repair != ncn.OpUnlock && p.Repair != ncn.OpUncordon }
 	mayErase := n.Role == lifecycle.Storage || n.Errors["installer"] != ""
-	return isSilent && n.Power == "" && !mayErase && !slices.ContainsFunc(n.Problems, needsRepair)
+	return isUnreachable && n.Power == "" && !mayErase && !slices.ContainsFunc(n.Problems, needsRepair)
 }
 
 // findHost returns a host of a job. One that the job does not include counts as skipped.
@@ -163,7 +165,7 @@ func findHost(s job.Status, name string) job.HostStatus {
 	return job.HostStatus{State: job.HostSkipped}
 }
 
-// hasStarted reports whether a job has come to the host, if only to refuse or defer it.
+// hasStarted reports whether a job has attempted, refused or deferred the host.
 func hasStarted(h job.HostStatus) bool {
 	return h.Attempts > 0 || h.State.IsFailure() || h.State == job.HostDeferred
 }

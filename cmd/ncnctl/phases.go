@@ -14,7 +14,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// quickPhase is the time within which a phase is not worth a line in a log, nor a minor one a row.
+// quickPhase is the duration below which logs omit a phase, and the checklist omits a minor one.
 const quickPhase = 5 * time.Second
 
 const cleanupTitle = "Cleanup"

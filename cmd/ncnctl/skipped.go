@@ -40,7 +40,7 @@ func needsNoJob(p job.Preview) bool {
 }
 
 // isAlreadyDone reports whether a power-on, an unlock or an uncordon would certainly do nothing. It
-// returns false if that cannot be read.
+// returns false if it cannot read the nodes' states or the journal.
 func (a *app) isAlreadyDone(ctx context.Context, jobs *job.Service, spec ncn.Spec) bool {
 	isSimple := len(spec.Actions)+len(spec.Checks) == 0
 	if !isSimple || !slices.Contains([]ncn.Op{ncn.OpPowerOn, ncn.OpUnlock, ncn.OpUncordon}, spec.Op) {
@@ -66,8 +66,9 @@ func (a *app) isAlreadyDone(ctx context.Context, jobs *job.Service, spec ncn.Spe
 	})
 }
 
-// mayAwaitNode reports whether a job may be held up by a node that has no lock. After a soak or a
-// timer's job, it is the record of an unlock in the journal that lets the other nodes follow.
+// mayAwaitNode reports whether a node without a lock may be blocking a job. A rollout or the timer
+// proceeds past a failed soak once it finds an unlock job in the journal, so that job must be
+// created even though it changes nothing on the node.
 func mayAwaitNode(s job.Status, node string) bool {
 	if s.State == lifecycle.StateOpen {
 		return findHost(s, node).State != job.HostSkipped

@@ -1,5 +1,5 @@
 // Package advice renders a job's advice as ncnctl commands, for both ncnctl and the server.
-// UpdatedSpec applies an operator's decisions to the job.
+// UpdatedSpec applies an operator's decisions to the job, and StepName names steps in messages.
 package advice
 
 import (

@@ -25,7 +25,7 @@ func (c *coordinator) newBlockers(ctx context.Context, host string) *engine.Bloc
 // the journal and the time.
 func (b BlockReason) needsOwner() bool {
 	rules := []string{"out-unknown", "health", "unavailable", "out", "reserved", "owner"}
-	return slices.Contains(rules, b.Rule) && !b.IsOwn
+	return slices.Contains(rules, b.Rule) && !b.OnlyOwnHosts
 }
 
 // recordBlockReasons records the reasons that other processes cannot derive.

@@ -20,18 +20,18 @@ type BlockReason struct {
 	Detail  string    // for display, as part of String
 	// SuggestedLimit is the MaxUnavailable that would end the block, or 0.
 	SuggestedLimit int
-	// IsOwn is set for "unavailable" if only the rollout's running hosts count against the limit.
-	IsOwn bool
+	// OnlyOwnHosts is set for "unavailable" if the rollout's running hosts alone use up the limit.
+	OnlyOwnHosts bool
 }
 
 // isTakingTurns reports whether the rollout is only waiting for its own hosts, which is its normal
 // course.
 func (b BlockReason) isTakingTurns() bool {
-	return b.IsOwn || slices.Contains([]string{"max-concurrent", "per-group", "serial", "wave"}, b.Rule)
+	return b.OnlyOwnHosts || slices.Contains([]string{"max-concurrent", "per-group", "serial", "wave"}, b.Rule)
 }
 
-// Explain returns the text for the reasons, and whether the hosts are only taking turns. Turns are
-// mentioned only if there is no other reason, and reaching MaxConcurrent never is.
+// Explain returns the text for the reasons, and whether the hosts are only taking turns. The text
+// mentions taking turns only if there is no other reason, and never mentions MaxConcurrent.
 func Explain(reasons []BlockReason) (text string, isTakingTurns bool) {
 	if others := slices.DeleteFunc(slices.Clone(reasons), BlockReason.isTakingTurns); len(others) > 0 {
 		return formatBlockReasons(others), false
@@ -75,7 +75,8 @@ func (dec *decider) unavailableBlockReason(s *State, unavailable int) BlockReaso
 		names.addName(o.String())
 	}
 
-	reason := BlockReason{Rule: "unavailable", Current: unavailable, Limit: dec.maxUnavailable, IsOwn: names.count == 0}
+	reason := BlockReason{Rule: "unavailable", Current: unavailable, Limit: dec.maxUnavailable}
+	reason.OnlyOwnHosts = names.count == 0
 	reason.Detail = fmt.Sprintf("%d unavailable, and the limit is %d: %s", unavailable, dec.maxUnavailable,
 		cmp.Or(names.String(), "the running nodes of this job"))
 	if names.count >= dec.maxUnavailable { // finishing the running hosts would not free a slot

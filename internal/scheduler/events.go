@@ -40,8 +40,8 @@ func (c *coordinator) announceInterruption(i int) {
 // changed. Taking turns is reported only to replace a reason that no longer applies.
 func (c *coordinator) reportBlockReasons(reasons []BlockReason) {
 	text, isTakingTurns := Explain(reasons)
-	isNews := !isTakingTurns || c.hasOpenWait
-	if isNews && text != "" && text != c.state.lastWait {
+	shouldReport := !isTakingTurns || c.hasOpenWait
+	if shouldReport && text != "" && text != c.state.lastWait {
 		c.hasOpenWait = !isTakingTurns
 		c.emitEvent(lifecycle.Event{
 			Type: lifecycle.EventWait, Detail: "not starting more nodes: " + text,
