@@ -84,9 +84,15 @@ func (j *nodeJob) review(ctx context.Context, a *app, jobs *job.Service, spec nc
 	if errors.As(err, new(*ncn.ConsentError)) {
 		err = a.refusalWithAdvice(p)
 	}
-	if errors.As(err, new(*lifecycle.LockedError)) && len(p.Job.Pauses) > 0 && !j.DryRun {
+	cannotStartYet := errors.As(err, new(*lifecycle.LockedError)) || errors.As(p.Err(), new(*ncn.DisruptionLimitError))
+	if cannotStartYet && len(p.Job.Pauses) > 0 && !j.DryRun {
 		a.pauseJobsInTheWay(ctx, jobs, p)
-		err = &commandError{err: err, result: "No node was rolled back."}
+		refusal := &commandError{err: err}
+		if err == nil {
+			refusal, _ = errors.AsType[*commandError](a.refusalWithAdvice(p))
+		}
+		refusal.result = "No node was rolled back."
+		err = refusal
 	}
 	if err != nil {
 		return jobReview{}, err

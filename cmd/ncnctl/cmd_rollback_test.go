@@ -86,3 +86,22 @@ func TestRollbackPausesAnUpgradeThatIsInItsWay(t *testing.T) {
 		})
 	}
 }
+
+// The advice is to uncordon the drained node, which would also let the upgrade go on.
+func TestRollbackThatWouldNotGetItsTurnPausesTheUpgrade(t *testing.T) {
+	onKubeadmCluster(t, withBMCs, func(o operator) {
+		const duringSoak = ""
+		id := o.upgradeInServer([3]string{"worker1", "worker2", "worker3"}, duringSoak)
+		o.expectConfirmed(exitOK, "drain master3")
+
+		o.expect(exitRefused, "rollback worker1 --dry-run")
+		require.Empty(o.t, o.getJob(id).Paused)
+		_, stderr := o.expect(exitRefused, "rollback worker1 --confirm worker1")
+		o.expectConfirmed(exitOK, "uncordon master3")
+		time.Sleep(4 * time.Hour) // long enough for an unpaused upgrade to reach worker2
+
+		require.Equal(o.t, "debian/12", o.runningImage("worker2"))
+		require.Contains(o.t, stderr, "cancel "+id)
+		require.NotContains(o.t, stderr, "Nothing was changed")
+	})
+}
