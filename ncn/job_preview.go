@@ -134,7 +134,7 @@ func (s *Site) buildDetails(ctx context.Context, b batch, report job.ReportPlan)
 	details := &PreviewDetails{Op: spec.Op, Nodes: b.predictTurns(ctx, reporting.previewNodes(ctx))}
 	details.Nodes, details.halt = b.predictDeferrals(ctx, details.Nodes)
 	details.Advice = b.adviseRequest(ctx, details.Nodes)
-	if n, isRefused := b.findNodeWithoutTurn(details.Nodes); isRefused {
+	if n, isRefused := b.findNodeWithoutTurn(ctx, details.Nodes); isRefused {
 		details.noTurn = lifecycle.Wrap(n.Blocked, n.Node)
 		details.Advice = b.adviseOnLocks(ctx, n.Blocked.includes)
 	}

@@ -2,12 +2,14 @@ package ncn
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"slices"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/power"
 )
 
 // This file decides which refusals of a preview count for [job.Preview.Err].
@@ -45,14 +47,20 @@ func (d *PreviewDetails) judge(dryRun job.Status) error {
 // findNodeWithoutTurn returns a node that the job would refuse because other locks use up the
 // limit. It returns none if a node has an error of its own, or if the job is scheduled for later,
 // because the locks may be gone by then.
-func (b batch) findNodeWithoutTurn(nodes []NodePreview) (_ NodePreview, ok bool) {
+func (b batch) findNodeWithoutTurn(ctx context.Context, nodes []NodePreview) (_ NodePreview, ok bool) {
 	isScheduled := len(b.spec.Policy.Windows) > 0 || b.spec.Policy.NotBefore.After(time.Now())
 	hasOtherError := slices.ContainsFunc(nodes, func(n NodePreview) bool { return n.Err != nil })
 	i := slices.IndexFunc(nodes, func(n NodePreview) bool { return n.Blocked != nil })
 	if i < 0 || isScheduled || hasOtherError || b.waitsForAbandonedLocks() {
 		return NodePreview{}, false
 	}
-	return nodes[i], true
+
+	// The job waits briefly for such a host, and unlocks it once it is up.
+	mayBeBooting := func(lock MaintenanceLock) bool {
+		awaitsUnlock := lock.Role == lifecycle.Standalone && lock.State == LockHandedOver && lock.Op.onlyCutsPower()
+		return awaitsUnlock && b.readPowerState(ctx, lock.Node).Power == power.On
+	}
+	return nodes[i], !slices.ContainsFunc(nodes[i].Blocked.Locks, mayBeBooting)
 }
 
 // findBlocker returns the reason why the job could not finish, or nil: a disruption that an

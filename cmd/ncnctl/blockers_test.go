@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -70,4 +71,31 @@ func TestJobThatCanWaitForItsTurnIsAccepted(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestCommandWaitsForAHostThatIsBootingAfterAPowerCommand(t *testing.T) {
+	for name, commands := range map[string][]string{
+		"cycle":      {"power cycle host1"},
+		"off and on": {"power off host1", "power on host1"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			onCluster(t, fakes.Layout{Standalone: 3}, func(o operator) {
+				for _, command := range commands {
+					o.expectConfirmed(exitOK, command)
+				}
+
+				o.expectConfirmed(exitOK, "reboot host2")
+
+				require.Empty(o.t, o.locks())
+			})
+		})
+	}
+}
+
+func TestCommandDoesNotWaitForAHostThatIsOff(t *testing.T) {
+	onCluster(t, fakes.Layout{Standalone: 3}, func(o operator) {
+		o.expectConfirmed(exitOK, "power off host1")
+
+		o.expectNoChange(exitRefused, "reboot host2 --confirm host2")
+	})
 }
