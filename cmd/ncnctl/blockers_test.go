@@ -99,3 +99,14 @@ func TestCommandDoesNotWaitForAHostThatIsOff(t *testing.T) {
 		o.expectNoChange(exitRefused, "reboot host2 --confirm host2")
 	})
 }
+
+func TestRefusalPointsToADrainedNodeThatCannotBeUncordoned(t *testing.T) {
+	onKubeadmCluster(t, withBMCs, func(o operator) {
+		o.expectConfirmed(exitOK, "drain worker1")
+		o.turnOff("worker1")
+
+		_, stderr := o.expect(exitRefused, "reboot worker2")
+
+		require.Equal(o.t, []string{"show worker1", "reboot worker2"}, parseFailure(o.t, stderr).next)
+	})
+}
