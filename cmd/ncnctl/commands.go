@@ -13,6 +13,7 @@ import (
 	"github.com/alecthomas/kong"
 
 	"github.com/ncnkit/lifecycle/internal/advice"
+	"github.com/ncnkit/lifecycle/ncn"
 )
 
 // globalFlags has the flags that every command takes.
@@ -196,6 +197,7 @@ func printUsageError(out *console, err error, parsed *kong.Context) {
 func explainUsageError(err error, parsed *kong.Context) (cause, next string) {
 	cause, _, _ = strings.Cut(err.Error(), ", did you mean")
 	next = helpCommandForError(err, parsed)
+	_, rejectedValue, _ := strings.Cut(strings.TrimSuffix(cause, `"`), `but got "`)
 	switch word := strings.TrimPrefix(cause, "unexpected argument "); {
 	case cause == "unknown flag --yes", cause == "unknown flag -y":
 		return cause + "; to skip the confirmation prompt, pass --confirm with the names of the nodes", next
@@ -207,6 +209,9 @@ func explainUsageError(err error, parsed *kong.Context) (cause, next string) {
 	case next == "ncnctl continue --help" && strings.HasPrefix(cause, "unknown flag --drain-"):
 		return cause + "; a job's drain settings cannot be changed: cancel the job, and start a new one with " +
 			"that flag", "ncnctl jobs"
+	case next == "ncnctl step --help" && slices.Contains(ncn.Ops(), ncn.Op(rejectedValue)):
+		command := advice.Subcommand(ncn.Op(rejectedValue))
+		return strings.Join(command, " ") + " is a command, not a step", "ncnctl " + command[0] + " --help"
 	case next == "ncnctl --help" && slices.Contains(stepSubcommandNames(), word):
 		return fmt.Sprintf("%s, did you mean %q?", cause, "step "+word), "ncnctl step --help"
 	}
