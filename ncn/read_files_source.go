@@ -65,7 +65,8 @@ func (s backupSelector) checkChoice(ctx context.Context, choice string, erases b
 	case isListed && s.backups.IsRecordOnly(ctx, choice):
 		return lifecycle.Precondition.Errorf("%s has no files; name another backup, or %s", choice, NoFiles)
 	case choice != "" && !isKeyword && !isListed:
-		return lifecycle.NotFound.Errorf("%.200s is not a complete backup of %s: name another one", choice, s.node.Name)
+		return lifecycle.NotFound.Errorf("%.200s is not the full name of a complete backup of %s: name another one",
+			choice, s.node.Name)
 	}
 	return nil
 }

@@ -34,7 +34,8 @@ type restoreCmd struct {
 
 // Help shows examples.
 func (*restoreCmd) Help() string {
-	return "A rebuild restores its backup automatically. This command restores one onto a running node.\n\n" +
+	return "A rebuild restores its backup automatically. This command restores one onto a running node. " +
+		"\"ncnctl backups NODE -o wide\" lists the names for --from.\n\n" +
 		formatExamples("restore ncn-w001 --dry-run", "restore ncn-w001 --from BACKUP") + pauseHelp
 }
 

@@ -199,6 +199,9 @@ func printEntry(w *console, s *ncn.Site, spec ncn.Spec, group []ncn.NodePreview)
 	}
 	printLosses(w, "  ", n.Node, n.Losses)
 	w.printField("  Backup to restore", n.Backup)
+	if spec.Op == ncn.OpRestore && n.Backup != "" {
+		w.printf("  The backup's files will replace those on the node.")
+	}
 	for _, unit := range slices.Sorted(maps.Keys(n.ReplacesLiveData)) {
 		w.printf("  WARNING: %s is running. The restore will replace its data in %s with the backup's copy.",
 			unit, strings.Join(n.ReplacesLiveData[unit], ", "))

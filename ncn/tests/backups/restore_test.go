@@ -142,7 +142,7 @@ func TestRestoreTakesTheNodesOwnBackup(t *testing.T) {
 		for _, prefix := range []string{theirs.Prefix, strings.Replace(theirs.Prefix, "w002", "w001", 1), "x"} {
 			err = ncn.Restore(t.Context(), site.Host("ncn-w001"), ncn.FromBackup(prefix))
 			require.ErrorIs(t, err, lifecycle.NotFound)
-			require.ErrorContains(t, err, prefix+" is not a complete backup of ncn-w001")
+			require.ErrorContains(t, err, prefix+" is not the full name of a complete backup of ncn-w001")
 			require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(err))
 		}
 		require.Contains(t, rig.ReadFile(t, cluster, "ncn-w001", "/root/.ssh/id_rsa"), "ncn-w001")
