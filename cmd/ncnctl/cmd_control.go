@@ -17,7 +17,7 @@ import (
 
 // jobArg is the argument of every command about one job.
 type jobArg struct {
-	Job string `arg:"" optional:"" help:"Job ID, a prefix of 8 or more characters, or a node name to select its current job."`
+	Job string `arg:"" optional:"" help:"Required. Job ID, a prefix of 8 or more characters, or a node name to select its current job."`
 }
 
 // locateJob returns the job's ID, and the host if the argument names a host or a host's run.
@@ -36,16 +36,23 @@ func (j jobArg) locateJob(ctx context.Context, a *app, jobs *job.Service) (id, h
 	return id, host, nil
 }
 
-// missingJobError suggests the same command for the only open job, or else the list of jobs. It
-// never selects that job itself, because it may be a colleague's.
+// missingJobError suggests the same command for the only open job, or else the newest job if it has
+// failed, or the list of jobs. It never selects a job itself, because that may be a colleague's.
 func (a *app) missingJobError(ctx context.Context, jobs *job.Service) error {
+	open, _ := jobs.List(ctx, job.Filter{Open: true}) // "jobs" reports an unreadable journal
+	newest, _ := jobs.List(ctx, job.Filter{Limit: 1})
+
 	next := a.suggestFor("to list the jobs", "jobs")
-	if open, err := jobs.List(ctx, job.Filter{Open: true}); err == nil && len(open) == 1 {
+	switch {
+	case len(open) == 1:
 		s := open[0]
 		remark := fmt.Sprintf("for the only open job (%s of %s, %s)",
 			s.Operation, printable.JoinNames(jobNodeNames(s)), labelJobState(s))
 		next = advice.Retry(a.formatCommandWithout(nil, s.ID), remark)
+	case len(open) == 0 && len(newest) == 1 && newest[0].State == lifecycle.StateFailed:
+		next = a.suggestFor("to see why the newest job has failed", "show", newest[0].ID)
 	}
+
 	err := errors.New("specify a job ID or a node name")
 	return &commandError{err: err, code: exitUsage, help: advice.Text{Next: []advice.Command{next}}}
 }

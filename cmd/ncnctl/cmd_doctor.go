@@ -127,6 +127,12 @@ func (c *doctorCmd) Run(ctx context.Context, a *app, s *sitefile.Site) error {
 	if err := a.unhealthyNodesError(slices.Concat(checks, gates), nodes); err != nil {
 		return err
 	}
+
+	var names []string
+	for _, n := range nodes {
+		names = append(names, n.Name)
+	}
+	a.warnOfLockedNodes(ctx, names) // a healthy node may still be out of service
 	return a.missingPrerequisitesError(gates, nodes)
 }
 

@@ -138,10 +138,10 @@ func (a *app) listLockedNodes(ctx context.Context, nodes []string) (locked []str
 	return locked, err
 }
 
-// warnOfLockedNodes names the skipped nodes that another job has not returned to service. Such a
-// node needs no further reboot, but may be broken.
-func (a *app) warnOfLockedNodes(ctx context.Context, skipped []string) {
-	locked, err := a.listLockedNodes(ctx, skipped)
+// warnOfLockedNodes names those of the nodes that another job has not returned to service. Such a
+// node may be broken even if it needs no further reboot.
+func (a *app) warnOfLockedNodes(ctx context.Context, nodes []string) {
+	locked, err := a.listLockedNodes(ctx, nodes)
 	if err != nil {
 		a.stderr.printf("WARNING: the locks could not be read: %s", formatCause(err, ""))
 	}

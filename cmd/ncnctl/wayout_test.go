@@ -250,6 +250,16 @@ func TestContinueThatAnotherJobBlocksOffersToCancelThatJob(t *testing.T) {
 	})
 }
 
+func TestDoctorPointsToAHealthyNodeThatIsStillLocked(t *testing.T) {
+	atTerminal(t, func(o operator) {
+		o.failJobAt("worker1", "uncordon", "reboot worker1")
+
+		_, stderr := o.expect(exitOK, "doctor")
+
+		require.Contains(o.t, stderr, "show worker1")
+	})
+}
+
 func TestCommandWithoutAJobSuggestsTheOnlyOpenOne(t *testing.T) {
 	for _, command := range []string{"continue", "show", "cancel"} {
 		t.Run(command, func(t *testing.T) {
@@ -263,6 +273,17 @@ func TestCommandWithoutAJobSuggestsTheOnlyOpenOne(t *testing.T) {
 			})
 		})
 	}
+
+	t.Run("the newest job has failed", func(t *testing.T) {
+		atTerminal(t, func(o operator) {
+			o.failJobAt("worker1", "boot", "reboot worker1")
+
+			_, stderr := o.expectNoChange(exitUsage, "continue")
+
+			stdout, _ := o.expect(exitOK, parseAdvice(stderr).next[0])
+			require.Contains(o.t, stdout, "injected", "the command shows why the job has failed")
+		})
+	})
 
 	t.Run("two open jobs", func(t *testing.T) {
 		atTerminal(t, func(o operator) {
