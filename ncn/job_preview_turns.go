@@ -96,7 +96,7 @@ func (b batch) predictTurns(ctx context.Context, nodes []NodePreview) []NodePrev
 			} else {
 				n.WaitReason = verdict.Reason
 				if verdict.Stuck != nil {
-					n.WaitReason += "; the job ends that disruption first"
+					n.WaitReason += "; this job first checks such nodes and returns them to service"
 				}
 			}
 			return nil

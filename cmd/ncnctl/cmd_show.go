@@ -124,17 +124,18 @@ func (a *app) adviseOnNode(ctx context.Context, n ncn.NodeState, s job.Status, j
 	isUnfinished := hasStarted(h) && h.State != job.HostDone && h.State != job.HostSkipped
 	isTakenCareOf := isUnfinished && (isOpen || hasRemedy(s, job.RemedyOtherProgram))
 	if isTakenCareOf || slices.ContainsFunc(s.Advice, func(a job.Advice) bool { return a.Host == n.Node }) {
-		return jobHelp
+		return jobHelp // any other command would conflict with the job, or repeat its advice
 	}
 
 	help := a.renderAdvice(job.Status{Advice: a.site.NCN.AdviseRepairs(ctx, n)})
-	if isUnfinished {
+	if isUnfinished { // repair the node, and then continue the job
 		jobHelp.Hints = append(jobHelp.Hints, help.Hints...)
 		jobHelp.Next = append(help.Next, jobHelp.Next...)
 		jobHelp.Alternatives = append(jobHelp.Alternatives, help.Alternatives...)
 		return jobHelp
 	}
 
+	// The job has no work to finish here, so its advice would be about other nodes.
 	isReserved := isOpen && h.State == job.HostWaiting
 	if isReserved && len(help.Next) > 0 {
 		help.Next = slices.Insert(help.Next, 0, a.suggestFor("to make the job release the node", "pause", s.ID, n.Node))

@@ -11,7 +11,8 @@ import (
 )
 
 // StepName returns what an operator calls a step: "backup", "check lb-is-up" or "action patch". For
-// an ID that does not explain itself, such as "up-after-patch", it returns the step's summary.
+// an ID that does not explain itself, such as "up-after-patch", it returns the first clause of
+// the step's summary.
 func StepName(id, summary string) string {
 	kind, name, isCompound := strings.Cut(id, "-")
 	switch prefix := kind + "-"; {
@@ -22,7 +23,8 @@ func StepName(id, summary string) string {
 	case prefix == stepid.ActionPrefix:
 		return "action " + name
 	}
-	return cmp.Or(summary, id)
+	clause, _, _ := strings.Cut(summary, "; ")
+	return cmp.Or(clause, id)
 }
 
 // WithStepNames returns a host's error text with a [StepName] in place of each step's "ID: " label.
