@@ -191,7 +191,10 @@ func (b batch) adviseOtherDisruptions(ctx context.Context, s job.Status) []job.A
 	if !b.mayWaitForOtherDisruptions(s) {
 		return nil
 	}
-	return b.adviseOnLocks(ctx, func(lock MaintenanceLock) bool { return lock.Job != s.ID && lock.State != LockSkipped })
+	return b.adviseOnLocks(
+		ctx,
+		func(lock MaintenanceLock) bool { return lock.Job != s.ID && lock.State != LockSkipped },
+	)
 }
 
 // adviseOnLocks returns advice on ending the selected locks and drains.
