@@ -124,7 +124,7 @@ func TestCancelAndStopSpareNodesThatWaitForASlot(t *testing.T) {
 
 				err := u.run(t.Context(), lifecycle.WithObserver(func(e lifecycle.Event) {
 					request := func() { assert.NoError(t, send(job.New(u.Journal()), t.Context(), e.Job, "test")) }
-					if e.Type == lifecycle.EventWait && strings.Contains(e.Detail, "8 other nodes") {
+					if e.Type == lifecycle.EventWait && strings.Contains(e.Detail, "reboot slot") {
 						once.Do(func() { time.AfterFunc(time.Minute, request) })
 					}
 				}))
