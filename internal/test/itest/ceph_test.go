@@ -94,7 +94,7 @@ func TestCeph(t *testing.T) {
 	l.mustRunCeph("osd", "out", "4", "5") // as Ceph does after ten minutes
 	require.Equal(t, other, l.readStarts("ncn-s003"), "an OSD that is down and out keeps its epoch")
 	err = ncn.Rebuild(ctx, site.Host("ncn-s001"), ncn.Storage, ncn.Accept(ncn.LossOSDs, "test"))
-	require.ErrorContains(t, err, "has 3 copies on as many nodes, and 2 other nodes")
+	require.ErrorContains(t, err, "has 3 copies on as many nodes, and too few other nodes (2)")
 }
 
 // readStarts returns the epochs in which the OSDs of a host came up, as ncn reads them.

@@ -68,7 +68,7 @@ func TestDestroyOSDsRefuses(t *testing.T) {
 	}{
 		"too few nodes": {
 			arrange: func(_ *testing.T, cluster *fakes.Cluster) { cluster.RunCeph("osd", "out", "6", "7") },
-			wantErr: "the pool data has 3 copies on as many nodes, and 2 other nodes",
+			wantErr: "the pool data has 3 copies on as many nodes, and too few other nodes (2)",
 		},
 		"an OSD of another cluster": {
 			arrange: changeOSDDisk(func(d *blockdev.Device) {
