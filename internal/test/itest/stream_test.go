@@ -10,6 +10,7 @@ import (
 	mathrand "math/rand/v2"
 	"os"
 	"path/filepath"
+	"runtime/debug"
 	"strconv"
 	"strings"
 	"testing"
@@ -44,6 +45,8 @@ type streamed struct {
 // runStreamChild hashes a stream from the SSH server, prints a report, and returns the exit code.
 func runStreamChild() int {
 	began := time.Now()
+	// By default, garbage may grow as large as this program's heap, and would look like buffering.
+	debug.SetGCPercent(10)
 	before := peakRSS()
 	sum := sha256.New()
 	to := &countingWriter{w: sum}
