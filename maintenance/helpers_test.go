@@ -174,6 +174,18 @@ func (echoSource) Copy(_ context.Context, url string, w io.Writer, _ int64) erro
 	return err
 }
 
+// heldSource is an echoSource whose downloads wait until release is closed.
+type heldSource struct{ release chan struct{} }
+
+func (s heldSource) Copy(ctx context.Context, url string, w io.Writer, limit int64) error {
+	select {
+	case <-s.release:
+		return echoSource{}.Copy(ctx, url, w, limit)
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
 // waitForSession waits until the session has ended, and returns its Fenix state.
 func waitForSession(t *testing.T, service *sessionService, id string) string {
 	t.Helper()
