@@ -77,8 +77,7 @@ const NotYet = Kind("not yet: checked later")
 // Planning reads the cluster and writes nothing. Once the run has started, Facts are never read
 // from the cluster again.
 //
-// Plan is unstable: it supports custom job kinds, and may change or be removed in any minor release
-// before v1.
+// Plan supports custom job kinds, which are unstable: see docs/limits.md#compatibility.
 type Plan struct {
 	ID      string          // ID of the run; must be unique and pass [CheckRunID]
 	Kind    string          // selects the planner that makes the steps: "ncn.rebuild"
@@ -102,8 +101,7 @@ type Plan struct {
 // Reservation is a run's lock on its target, stored outside the journal. Taking a reservation does
 // not count as changing the target. A dry run calls none of the methods.
 //
-// Reservation is unstable: it supports custom job kinds, and may change or be removed in any minor
-// release before v1.
+// Reservation supports custom job kinds, which are unstable: see docs/limits.md#compatibility.
 type Reservation interface {
 	// Enter is called before each of Plan.Steps, with the step's context, and has no time limit.
 	// Enter may wait, and must then call [SafePoint]. An error ends the run before the step. After
@@ -125,8 +123,7 @@ type Reservation interface {
 // fails instead if the program is missing a Finally step, or a one-shot step that has started.
 // After a step with [Step.Disrupts], newly added steps run at their position in the plan.
 //
-// Planner is unstable: it supports custom job kinds, and may change or be removed in any minor
-// release before v1.
+// Planner supports custom job kinds, which are unstable: see docs/limits.md#compatibility.
 type Planner func(ctx context.Context, kind string, args, facts json.RawMessage) (*Plan, error)
 
 var runIDPattern = regexp.MustCompile(`^[0-9A-Za-z._-]{1,200}$`)

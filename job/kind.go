@@ -26,8 +26,7 @@ type Spec interface {
 // read from the cluster once, when a job is submitted; use struct{} for none. S and F must survive
 // a round trip through JSON. Numbers in fields of the type any are decoded as [json.Number].
 //
-// Definition is unstable: it supports custom job kinds, and may change or be removed in any minor
-// release before v1.
+// Definition supports custom job kinds, which are unstable: see docs/limits.md#compatibility.
 type Definition[S Spec, F any] struct {
 	// Resolve checks a spec against the cluster and returns the facts. Resolve may normalize the
 	// spec, for example replace aliases of hosts, and must change nothing else. Optional.
@@ -131,8 +130,7 @@ type Kind struct {
 // Define returns the Kind for a definition. A panic in one of the definition's functions becomes an
 // error.
 //
-// Define is unstable: it supports custom job kinds, and may change or be removed in any minor
-// release before v1.
+// Define supports custom job kinds, which are unstable: see docs/limits.md#compatibility.
 func Define[S Spec, F any](d Definition[S, F]) Kind {
 	var zero S
 	k := Kind{

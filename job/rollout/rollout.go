@@ -31,8 +31,7 @@ func IsJobPhase(host string) bool { return host == BeforeJob || host == AfterJob
 // Hosts, Plan and Planner are required. The functions are called concurrently, except Unavailable,
 // Reserve, Health, Admit and Conclude, which are called one at a time.
 //
-// Rollout is unstable: it supports custom job kinds, and may change or be removed in any minor
-// release before v1.
+// Rollout supports custom job kinds, which are unstable: see docs/limits.md#compatibility.
 type Rollout struct {
 	// ReadOnly declares that the hosts' plans only read, so that the rollout claims no host.
 	// A plan that writes still locks its host.
