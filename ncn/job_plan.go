@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/migrate"
 	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/ncn/internal/gate"
@@ -252,6 +253,7 @@ func (b batch) restorePlan(ctx context.Context, kind string, args, facts json.Ra
 	p := b.newPlanner(nil)
 	p.spec = Spec{}
 	p.facts = planFacts{}
+	args = migrate.Spec(p.spec.JobKind(), args)
 	if err := cmp.Or(decodeKeepingNumbers(args, &p.spec), decodeKeepingNumbers(facts, &p.facts)); err != nil {
 		return nil, lifecycle.Invalid.Errorf("the plan in the journal cannot be read: %w", err)
 	}

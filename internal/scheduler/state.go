@@ -11,6 +11,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/engine"
+	"github.com/ncnkit/lifecycle/internal/migrate"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
 )
@@ -134,6 +135,8 @@ func decodePlanArgs(records []journal.Record) (planArgs, error) {
 		return args, lifecycle.Internal.Errorf("the record of rollout %s is damaged: %d hosts, %d groups",
 			records[0].Run, len(args.Hosts), len(args.Groups))
 	}
+
+	args.Job.Args = migrate.Spec(args.Job.Kind, args.Job.Args)
 	return args, nil
 }
 

@@ -1,6 +1,8 @@
 package compattest_test
 
 import (
+	"bytes"
+	"encoding/base64"
 	"encoding/json"
 	"fmt"
 	"io/fs"
@@ -8,9 +10,13 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"unicode/utf8"
 
 	"github.com/stretchr/testify/require"
 )
+
+// base64Suffix marks a file that txtar cannot hold as it is.
+const base64Suffix = " (base64)"
 
 // packDir returns the files below dir in txtar format: a line "-- name --" precedes each file.
 func packDir(t *testing.T, dir string) (archive []byte) {
@@ -22,8 +28,10 @@ func packDir(t *testing.T, dir string) (archive []byte) {
 
 		data, err := os.ReadFile(filepath.Join(dir, name))
 		require.NoError(t, err)
-		if len(data) > 0 {
-			require.Equal(t, byte('\n'), data[len(data)-1], "%s is missing a final newline", name)
+		isText := utf8.Valid(data) && bytes.HasSuffix(data, []byte("\n"))
+		if len(data) > 0 && !isText {
+			name += base64Suffix
+			data = append(base64.StdEncoding.AppendEncode(nil, data), '\n')
 		}
 		archive = fmt.Appendf(archive, "-- %s --\n%s", name, data)
 		return nil
@@ -48,17 +56,24 @@ func unpackDir(t *testing.T, archive string) string {
 
 	dir := t.TempDir()
 	for name, text := range files {
+		data := []byte(text)
+		name, isEncoded := strings.CutSuffix(name, base64Suffix)
+		if isEncoded {
+			data, err = base64.StdEncoding.DecodeString(text)
+			require.NoError(t, err)
+		}
+
 		path := filepath.Join(dir, name)
 		require.NoError(t, os.MkdirAll(filepath.Dir(path), 0o700))
-		require.NoError(t, os.WriteFile(path, []byte(text), 0o600))
+		require.NoError(t, os.WriteFile(path, data, 0o600))
 	}
 	return dir
 }
 
-// collectJSONKeys returns the paths of all JSON keys in the records of a journal directory, such
+// collectJSONKeys returns the paths of all JSON keys in a controller's journal and lock table, such
 // as "stored.jsonl.plan.args".
 func collectJSONKeys(t *testing.T, dir string) map[string]bool {
-	files, err := filepath.Glob(filepath.Join(dir, "runs", "*.jsonl"))
+	files, err := filepath.Glob(filepath.Join(dir, journalDir, "runs", "*.jsonl"))
 	require.NoError(t, err)
 	require.NotEmpty(t, files)
 
@@ -71,6 +86,12 @@ func collectJSONKeys(t *testing.T, dir string) map[string]bool {
 			var record any
 			require.NoError(t, json.Unmarshal([]byte(payload), &record))
 			addJSONKeys(keys, filepath.Base(file), record)
+		}
+	}
+
+	for _, name := range []string{lockFile, lockConfigMap} {
+		if data, err := os.ReadFile(filepath.Join(dir, name)); err == nil {
+			addJSONKeys(keys, name, string(data))
 		}
 	}
 	return keys
@@ -87,7 +108,7 @@ func addJSONKeys(keys map[string]bool, path string, value any) {
 		for _, child := range value {
 			addJSONKeys(keys, path, child)
 		}
-	case string: // some steps keep JSON in the message of their result
+	case string: // the lock table and the messages of some steps are JSON in a string
 		var nested map[string]any
 		if json.Unmarshal([]byte(value), &nested) == nil {
 			addJSONKeys(keys, path, nested)

@@ -1,11 +1,16 @@
-// Package compattest checks that this version resumes the jobs that a release left interrupted.
+// Package compattest checks that this version opens what earlier releases stored: it lists their
+// jobs, continues the open ones, and restores their backups.
 //
-// Each file in testdata/journals/VERSION is a journal directory, as journal.Dir wrote it, in txtar
-// format. The test brings the fakes to the same interruption, replaces the new journal with the
-// stored one, and resumes the job. Steps may change, but a removed JSON key fails the test.
+// Each file in testdata/RELEASE holds the journal, the backup store and the lock table that the
+// release left in one scenario, in txtar format. A test brings the fakes to the same point, swaps
+// in the stored data, and continues. Steps and JSON keys may be added, but a removed key fails the
+// test until package migrate converts it.
 //
-// Never change the journals of a published release: change the code so that it resumes them. Before
-// a release, set currentVersion in the test and write that release's journals:
+// Never change a release's files: change the code so that it opens them. To add a release, run this
+// in a checkout of it, with its version or commit as the name, and commit the new directory:
 //
-//	go test ./internal/test/compattest -update
+//	go test ./internal/test/compattest -run TestWriteFixtures -write RELEASE
+//
+// To add a scenario to an earlier release, copy this package's Go files into an export of that
+// release (git archive), run the command there, and copy back only the new file.
 package compattest

@@ -32,7 +32,7 @@ func uncheckedClusters() map[string]string {
 		"cmd/ncnctl/cmd_move_test.go Run":                             noScenario,
 		"examples/upgrade/main_test.go TestFakesCatchAnUnsafeVariant": judges,
 		"internal/test/apitest/zero_test.go newValidArguments":        noScenario,
-		"internal/test/compattest/resume_test.go newComputeUpgrade":   noScenario,
+		"internal/test/compattest/scenario_test.go newComputeUpgrade": noScenario,
 		"internal/test/mutant/knownbugs_test.go findViolations":       judges,
 		"internal/test/vmtest/lab_test.go installNode":                "only installs the disk image that the scenarios copy",
 		"journal/mutant_test.go TestMutantFsyncSkipped":               "plants a bug, and judges the journal itself",

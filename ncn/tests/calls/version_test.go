@@ -262,10 +262,7 @@ func (j foreignJournal) Records(ctx context.Context, run string) ([]journal.Reco
 }
 
 func TestJobWithUnknownFieldsCanOnlyBeCanceled(t *testing.T) {
-	fields := map[string]string{
-		"args": `"newer":1`, "facts": `"newer":1`,
-		"drain": `"emptyDir":false`, // the former form of keepEmptyDir
-	}
+	fields := map[string]string{"args": `"newer":1`, "facts": `"newer":1`, "drain": `"newer":1`}
 
 	for part, field := range fields {
 		rig.Subtest(t, part, rig.SmallestCSM(), func(t *testing.T, f *rig.Fixture) {

@@ -2,13 +2,8 @@ package compattest_test
 
 import (
 	"context"
-	"flag"
-	"os"
-	"path/filepath"
-	"strings"
-	"sync/atomic"
+	"encoding/json"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -23,19 +18,17 @@ import (
 )
 
 const (
-	currentVersion = "0.1.0"
-	journalsDir    = "testdata/journals"
-	jobID          = "stored"
-	siteFile       = "/opt/site/settings"
+	jobID    = "stored"
+	siteFile = "/opt/site/settings"
 )
-
-var update = flag.Bool("update", false, "rewrite "+journalsDir+"/"+currentVersion)
 
 // scenario is a job, and the point at which its process dies.
 type scenario struct {
 	layout fakes.Layout
 	// The process dies just before it writes the first record of this host, step and type.
+	// Without a step, the job runs to its end.
 	host, step string
+	formerStep string // the ID of the step in older releases, if it was another
 	record     journal.RecordType
 	setUp      func(t *testing.T, cluster *fakes.Cluster) job.Spec
 	verify     func(t *testing.T, cluster *fakes.Cluster)
@@ -47,13 +40,20 @@ func newScenarios() map[string]scenario {
 	storage := fakes.Layout{Release: fakes.CSM12, Masters: 1, Storage: 3}
 
 	return map[string]scenario{
-		"worker-wiped":      newRebuild(workers, "ncn-w001", ncn.Worker, "wipe", journal.RecordResult),
-		"master-off":        newRebuild(masters, "ncn-m002", ncn.Master, "etcd-join", journal.RecordResult),
-		"storage-installed": newRebuild(storage, "ncn-s002", ncn.Storage, "restore", journal.RecordIntent),
-		"stock-installed":   newKubeadmRebuild(),
-		"compute-drained":   newComputeUpgrade(),
-		"maintenance-begun": newMaintenance(workers),
-		"action-begun":      newRebootWithAction(workers),
+		"worker-backed-up":     newRebuild(workers, "ncn-w001", ncn.Worker, "wipe", journal.RecordIntent),
+		"worker-wiped":         newRebuild(workers, "ncn-w001", ncn.Worker, "wipe", journal.RecordResult),
+		"master-off":           newRebuild(masters, "ncn-m002", ncn.Master, "etcd-join", journal.RecordResult),
+		"storage-installed":    newRebuild(storage, "ncn-s002", ncn.Storage, "restore", journal.RecordIntent),
+		"stock-drained":        newKubeadmRebuild("worker1", ncn.Worker, "backup"),
+		"stock-installed":      newKubeadmRebuild("master2", ncn.Master, "restore"),
+		"standalone-rebooted":  newStandaloneReboot("check-services", "", journal.RecordResult),
+		"standalone-returning": newStandaloneReboot("return-to-service", "uncordon", journal.RecordResult),
+		"standalone-returned":  newStandaloneReboot("action-enable", "", journal.RecordIntent),
+		"keep-empty-dir":       newRebootKeepingEmptyDir(),
+		"backup-done":          newFinishedBackup(),
+		"compute-drained":      newComputeUpgrade(),
+		"maintenance-begun":    newMaintenance(workers),
+		"action-begun":         newRebootWithAction(workers),
 	}
 }
 
@@ -99,22 +99,80 @@ func newRebuild(
 	}
 }
 
-// newKubeadmRebuild is interrupted when a kubeadm master is installed, but has not joined yet.
-func newKubeadmRebuild() scenario {
-	const host = "master2"
+// newKubeadmRebuild rebuilds a kubeadm node, and is interrupted before the step begins.
+func newKubeadmRebuild(host string, role lifecycle.Role, step string) scenario {
 	return scenario{
 		layout: fakes.Layout{Kubeadm: true, Masters: 3, Workers: 2},
-		host:   host, step: "restore", record: journal.RecordIntent,
+		host:   host, step: step, record: journal.RecordIntent,
 		setUp: func(t *testing.T, cluster *fakes.Cluster) job.Spec {
 			file := fakes.File{Mode: 0o600, Data: []byte("keep"), ModTime: time.Now()}
 			require.NoError(t, cluster.Machine(host).PutFile(siteFile, file))
-			return ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{host}, Role: ncn.Master, Paths: []string{"opt/site"}}
+			return ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{host}, Role: role, Paths: []string{"opt/site"}}
 		},
 		verify: func(t *testing.T, cluster *fakes.Cluster) {
 			require.Equal(t, 2, cluster.Machine(host).Generation(), "the node must be installed exactly once")
 			data, err := cluster.Machine(host).ReadFile(siteFile)
 			require.NoError(t, err)
 			require.Equal(t, "keep", string(data))
+		},
+	}
+}
+
+// newStandaloneReboot reboots two standalone hosts, and is interrupted on the first.
+func newStandaloneReboot(step, formerStep string, record journal.RecordType) scenario {
+	hosts := []string{"host1", "host2"}
+	return scenario{
+		layout: fakes.Layout{Standalone: 2, NoBMC: true},
+		host:   hosts[0], step: step, formerStep: formerStep, record: record,
+		setUp: func(*testing.T, *fakes.Cluster) job.Spec {
+			return ncn.Spec{Op: ncn.OpReboot, Hosts: hosts, Actions: []ncn.Use{{Name: "enable"}}}
+		},
+		verify: func(t *testing.T, cluster *fakes.Cluster) {
+			var rebooted []string
+			for _, call := range cluster.Calls() {
+				if call.Name == "ncn.reboot" {
+					rebooted = append(rebooted, call.Host)
+				}
+			}
+			require.Equal(t, hosts, rebooted, "each host must reboot exactly once")
+
+			for _, host := range hosts {
+				_, err := cluster.Machine(host).ReadFile(siteFile)
+				require.NoError(t, err, "the action must put %s back into its load balancer", host)
+			}
+		},
+	}
+}
+
+// newRebootKeepingEmptyDir is interrupted before the first of two drains.
+func newRebootKeepingEmptyDir() scenario {
+	return scenario{
+		layout: fakes.Layout{Kubeadm: true, Masters: 1, Workers: 3},
+		host:   "worker1", step: "drain", record: journal.RecordIntent,
+		setUp: func(t *testing.T, _ *fakes.Cluster) job.Spec {
+			spec := ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"worker1", "worker2"}}
+			// Each release reads the key that it knows, so that all of them can run this code.
+			drain := `{"emptyDir": false, "keepEmptyDir": true, "gracePeriod": "20s", "timeout": "5m"}`
+			require.NoError(t, json.Unmarshal([]byte(drain), &spec.Drain))
+			return spec
+		},
+		verify: func(t *testing.T, cluster *fakes.Cluster) {
+			for _, host := range []string{"worker1", "worker2"} {
+				node, _ := cluster.Kubernetes().Node(host)
+				require.False(t, node.Unschedulable, host)
+			}
+		},
+	}
+}
+
+// newFinishedBackup backs up a worker, and is not interrupted.
+func newFinishedBackup() scenario {
+	return scenario{
+		layout: fakes.Layout{Kubeadm: true, Masters: 1, Workers: 2},
+		setUp: func(t *testing.T, cluster *fakes.Cluster) job.Spec {
+			file := fakes.File{Mode: 0o600, Data: []byte("keep"), ModTime: time.Now()}
+			require.NoError(t, cluster.Machine("worker1").PutFile(siteFile, file))
+			return ncn.Spec{Op: ncn.OpBackup, Hosts: []string{"worker1"}, Paths: []string{"opt/site"}}
 		},
 	}
 }
@@ -203,120 +261,4 @@ func newPatchAction(cluster *fakes.Cluster) ncn.Action {
 		}}
 	}
 	return ncn.Action{Name: "patch", Phase: ncn.Drained, Applies: ncn.OnRequest, Do: ncn.Steps(steps)}
-}
-
-func newService(cluster *fakes.Cluster, j journal.Journal, owner string) *job.Service {
-	site := cluster.Site()
-	site.Journal = j
-	if site.Platform.Boot == nil {
-		site.Installer = cluster.Netboot(j)
-	}
-
-	announce := func(context.Context, ncn.Task) error { return nil }
-	site.Actions = []ncn.Action{
-		{Name: "announce", Phase: ncn.BeforeJob, Applies: ncn.OnRequest, Do: ncn.Func(announce)},
-		newPatchAction(cluster),
-	}
-
-	checkPatched := func(_ context.Context, task ncn.Task) error {
-		_, err := cluster.Machine(task.Node.Name).ReadFile(siteFile)
-		return err
-	}
-	site.Checks = []ncn.Check{{Name: "patched", Applies: ncn.OnRequest, Run: checkPatched}}
-
-	return job.New(j,
-		ncn.Kind(site),
-		crus.Kind(crus.Session{Groups: cluster.Groups(), Boot: cluster.BOS(), WLM: cluster.Slurm()}),
-		maintenance.Kind(maintenance.Config{Site: site}),
-	).With(lifecycle.WithOwner(owner), lifecycle.WithActor("test"))
-}
-
-// dyingJournal simulates the death of its process at the scenario's record.
-type dyingJournal struct {
-	journal.Journal
-	at     scenario
-	cancel context.CancelFunc
-	dead   atomic.Bool
-}
-
-func (j *dyingJournal) Append(ctx context.Context, lease journal.Lease, r journal.Record) error {
-	if !j.dead.Load() && lease.Target == j.at.host && r.Step == j.at.step && r.Type == j.at.record {
-		synctest.Wait() // until all other goroutines block, so that the state is the same in each run
-		j.dead.Store(true)
-		j.cancel()
-	}
-	if j.dead.Load() {
-		return lifecycle.Unavailable.Errorf("the process was killed")
-	}
-	return j.Journal.Append(ctx, lease, r)
-}
-
-// runUntilKilled returns the cluster and the journal directory that the scenario's process leaves.
-func runUntilKilled(t *testing.T, s scenario) (cluster *fakes.Cluster, dir string) {
-	cluster = fakes.NewCluster(t, s.layout)
-	dir = t.TempDir()
-	cluster.SetStoresForChecks(journal.NewDir(dir), nil)
-	ctx, cancel := context.WithTimeout(t.Context(), 24*time.Hour)
-	defer cancel()
-	j := &dyingJournal{Journal: journal.NewDir(dir), at: s, cancel: cancel}
-
-	err := newService(cluster, j, "first").Run(ctx, s.setUp(t, cluster), job.WithID(jobID))
-
-	require.True(t, j.dead.Load(), "the job wrote no %s of step %s on %s: %v", s.record, s.step, s.host, err)
-	require.Error(t, err)
-	synctest.Wait()
-	return cluster, dir
-}
-
-func TestStoredJournalsResume(t *testing.T) {
-	for name, s := range newScenarios() {
-		current := filepath.Join(journalsDir, currentVersion, name+".txtar")
-		if *update {
-			synctest.Test(t, func(t *testing.T) {
-				_, dir := runUntilKilled(t, s)
-				require.NoError(t, os.MkdirAll(filepath.Dir(current), 0o755))
-				require.NoError(t, os.WriteFile(current, packDir(t, dir), 0o644))
-			})
-		}
-
-		archives, err := filepath.Glob(filepath.Join(journalsDir, "*", name+".txtar"))
-		require.NoError(t, err)
-		require.Contains(t, archives, current, "write the journal with -update")
-
-		for _, archive := range archives {
-			t.Run(filepath.Base(filepath.Dir(archive))+"/"+name, func(t *testing.T) {
-				synctest.Test(t, func(t *testing.T) { testResume(t, s, archive) })
-			})
-		}
-	}
-}
-
-func testResume(t *testing.T, s scenario, archive string) {
-	cluster, fresh := runUntilKilled(t, s)
-	stored := unpackDir(t, archive)
-
-	// Decoding ignores unknown keys in a plan's arguments and facts, so resuming alone would miss a
-	// renamed key.
-	written := collectJSONKeys(t, fresh)
-	for key := range collectJSONKeys(t, stored) {
-		isOnlyDisplayed := strings.HasSuffix(key, ".steps.help") // optional, and never needed to resume
-		if !written[key] && !isOnlyDisplayed {
-			t.Errorf("%s has the JSON key %s, which this version does not write", archive, key)
-		}
-	}
-
-	cluster.SetStoresForChecks(journal.NewDir(stored), nil)
-	ctx, cancel := context.WithTimeout(t.Context(), 24*time.Hour)
-	defer cancel()
-	jobs := newService(cluster, journal.NewDir(stored), "second")
-
-	require.NoError(t, jobs.Execute(ctx, jobID))
-
-	status, err := jobs.Get(ctx, jobID)
-	require.NoError(t, err)
-	for _, host := range status.Hosts {
-		require.Equal(t, job.HostDone, host.State, host.Name)
-	}
-	s.verify(t, cluster)
-	require.Empty(t, cluster.Check())
 }
