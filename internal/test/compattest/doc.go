@@ -12,5 +12,6 @@
 //	go test ./internal/test/compattest -run TestWriteFixtures -write RELEASE
 //
 // To add a scenario to an earlier release, copy this package's Go files into an export of that
-// release (git archive), run the command there, and copy back only the new file.
+// release (git archive), run the command there, and copy back only the new file. A scenario cannot
+// stop during a network installation, because the fake machine keeps calling the first installer.
 package compattest
