@@ -101,7 +101,10 @@ func (m *Machine) writeBackupArchive(paths []string, stdout, stderr io.Writer) e
 			}
 		}
 	}
+	return m.writeTar(names, stdout)
+}
 
+func (m *Machine) writeTar(names []string, stdout io.Writer) error {
 	tw := tar.NewWriter(stdout)
 	for _, name := range names {
 		f := m.files[name]

@@ -36,6 +36,7 @@ func isWriteCommand(name string) bool {
 		"csm.public-keys", "ncn.reboot-required", "csm.iscsi-target", "csm.iscsi-status", "csm.ceph-images",
 		"kubeadm.settings", "kubeadm.state", "kubeadm.probe", "ncn.pod-files", "ncn.mounts",
 		"ncn.changed-files", "csm.features", "csm.cmdline", "csm.docs-fetch", "ncn.ceph-images",
+		"ncn.rescue-list", "ncn.rescue",
 		"ncn.inhibitors", "ncn.volumes", "ncn.unsaved", "kubeadm.manifests", "kubeadm.render", scontrolShow, squeueJobs:
 		return false
 	}
@@ -62,6 +63,11 @@ func (c *Cluster) simulateScript(
 		// Files, volumes and services.
 	case "ncn.backup":
 		return m.writeBackupArchive(cmd.Args[1:], stdout, stderr)
+	case "ncn.rescue-list":
+		m.printRescueFiles(cmd.Args[1:], stdout)
+	case "ncn.rescue":
+		input, _ := io.ReadAll(stdin)
+		return m.writeRescueArchive(input, stdout)
 	case "ncn.restore":
 		return m.restoreArchive(cmd.Args[0], stdin, stderr)
 	case "ncn.checksums":

@@ -78,6 +78,12 @@ func (m machineInternals) RunKubeadmScript(
 	case "ncn.unsaved":
 		m.printUnsavedFiles(list, stdout)
 		return 0
+	case "ncn.rescue-list":
+		m.printRescueFiles(list, stdout)
+		return 0
+	case "ncn.rescue":
+		_ = m.writeRescueArchive(input, stdout) // fails only if the client has gone
+		return 0
 	case "ncn.service-states":
 		m.printServiceStates(strings.Fields(string(input)), stdout)
 		return 0

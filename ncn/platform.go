@@ -30,8 +30,8 @@ type Platform struct {
 	// SuppliesStaticPods is true if a new OS installation creates its own static pods, so [Backup]
 	// does not save them.
 	SuppliesStaticPods bool
-	// DisposableRoot is true if the root file system holds no data, so a rebuild erases it without
-	// scanning for unsaved files, unless [Site].DisposablePaths is set.
+	// DisposableRoot is true if the root file system holds no data, so a rebuild does not scan it
+	// for unsaved files unless [Site].DisposablePaths is set. The rescue copy keeps such files.
 	DisposableRoot bool
 	// IdentityFile is the absolute path of a file that contains the node's XName and is recreated
 	// by each installation. [Wipe] requires it.

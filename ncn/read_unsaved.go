@@ -140,12 +140,19 @@ func findUnsavedFiles(e evidence) (all []finding) {
 			remedy:      "check for I/O errors and hung mounts, or declare very large directories disposable",
 		})
 	}
+	return all
+}
 
-	// Files come and go, so accepting a location that has become empty is not an error.
+// findAcceptedLocations lists the accepted locations that no other rule reports. Files come and go,
+// so accepting a location that has become empty is not an error.
+func findAcceptedLocations(e evidence) (all []finding) {
+	if e.facts.Unsaved == nil && e.facts.Rescue == nil {
+		return nil
+	}
 	for _, name := range e.spec.consent().acceptedSubjects(lossData) {
 		isLocation := path.IsAbs(name) && name == unsaved.LocationOf(name)
 		if isLocation || name == unknownData {
-			all = append(all, finding{subject: name, description: "no unsaved files were found", isAvoided: true})
+			all = append(all, finding{subject: name, description: "its files, if any, are erased", isAvoided: true})
 		}
 	}
 	return all

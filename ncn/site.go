@@ -71,10 +71,10 @@ type Site struct {
 	// entry is ignored on a node that has neither its unit nor data in its directory.
 	BackupServices map[string]string
 
-	// DisposablePaths lists what a rebuild may erase without consent, in addition to OS programs,
-	// /etc, logs and caches. Any other file must be backed up, or its [Loss] accepted. Entries are
-	// absolute [path.Match] patterns, or start with "~/" for all home directories. "/" disables the
-	// scan for unsaved files. Default (nil): none, or "/" with [Platform].DisposableRoot.
+	// DisposablePaths lists what a rebuild may erase without consent and without a rescue copy, in
+	// addition to packaged programs and caches. Entries are absolute [path.Match] patterns, or start
+	// with "~/" for all home directories. "/" disables the scan for unsaved files and the rescue
+	// copy. Default (nil): none; with [Platform].DisposableRoot, only the scan is off.
 	DisposablePaths []string
 
 	// AllowUnencryptedKeys allows backing up the API server's EncryptionConfiguration to a store

@@ -83,12 +83,7 @@ func (a *app) printJobRisks(w *console, spec ncn.Spec, details *ncn.PreviewDetai
 	if slices.ContainsFunc(details.Nodes, func(n ncn.NodePreview) bool { return n.Drains }) {
 		printEvictionPolicy(w, spec.Drain)
 	}
-	if spec.Op.Erases() && slices.ContainsFunc(nodes, func(n ncn.NodePreview) bool { return !n.UpToDate }) {
-		w.printf("Files on erased disks are lost unless backed up, including /etc and /var/log.")
-	}
-	if slices.ContainsFunc(details.Nodes, func(n ncn.NodePreview) bool { return n.DisksNotScanned }) {
-		w.printf("WARNING: the disks are not scanned for unsaved files, such as hostPath data.")
-	}
+	printFateOfOtherFiles(w, spec, nodes)
 	savesSnapshot := slices.ContainsFunc(nodes, func(n ncn.NodePreview) bool { return n.LeavesEtcd })
 	if savesSnapshot && a.site.File.Encrypt == nil {
 		w.printf("WARNING: the etcd snapshot contains all Secrets, and will be stored unencrypted. " +

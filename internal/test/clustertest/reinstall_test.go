@@ -67,6 +67,7 @@ func (l *netbootLab) rebuildInOneCommand(t *testing.T) {
 	old := l.prepareWorker(t)
 	staticPod := l.startStaticPod(t)
 	site := l.requireRefusalOfUnsavedFiles(t, old)
+	checksums := l.writeUnpackagedFiles(t)
 	check := fmt.Sprintf("checks: [{name: held, host: controller, run: 'touch %s; test -e %s'}]\n",
 		l.filePath("asked"), l.filePath("passes"))
 	l.writeFile(t, "held.yaml", site+check)
@@ -110,6 +111,7 @@ func (l *netbootLab) rebuildInOneCommand(t *testing.T) {
 	pod := l.listReadyPods(t, staticPodQuery)
 	require.Len(t, pod, 1)
 	require.NotEqual(t, staticPod, pod)
+	l.requireRescued(t, readFile(t, p.log), checksums)
 	l.runNcnctl(t, "rebuild n1 --dry-run") // a freshly installed node needs no consent
 }
 

@@ -74,7 +74,14 @@ func (b Backup) streamArchive(ctx context.Context, paths []string, w io.Writer) 
 	if err := b.writeDirs(ctx, out, paths); err != nil {
 		return tarReport{}, err
 	}
+	return b.repackTar(ctx, out, func(w io.Writer) (tarReport, error) { return b.streamTarFromNode(ctx, paths, w) })
+}
 
+// repackTar completes out with the entries that the backup keeps from the archive that write
+// produces.
+func (b Backup) repackTar(
+	ctx context.Context, out *tar.Writer, write func(io.Writer) (tarReport, error),
+) (tarReport, error) {
 	r, fromNode := io.Pipe()
 	var devices deviceFilter
 	var copyErr error
@@ -86,7 +93,7 @@ func (b Backup) streamArchive(ctx context.Context, paths []string, w io.Writer) 
 			r.CloseWithError(err)
 		})
 	})
-	report, err := b.streamTarFromNode(ctx, paths, fromNode)
+	report, err := write(fromNode)
 	fromNode.CloseWithError(err)
 	wg.Wait()
 
@@ -196,12 +203,13 @@ func (b Backup) repack(out *tar.Writer, r io.Reader, devices *deviceFilter) erro
 // copyEntry copies one entry unless it is withheld. It returns an error for keys that the plan does
 // not know about, such as a copy beneath a backup path.
 func (b Backup) copyEntry(out *tar.Writer, h *tar.Header, content *bufio.Reader) error {
-	if b.isWithheld(path.Clean(h.Name)) {
-		_, err := io.Copy(io.Discard, content)
-		return err
-	}
 	head, err := content.Peek(content.Size())
 	if err != nil && !errors.Is(err, io.EOF) {
+		return err
+	}
+	isOmitted := b.omitsKeys && staticpod.HasKeys(head)
+	if isOmitted || b.isWithheld(path.Clean(h.Name)) {
+		_, err := io.Copy(io.Discard, content)
 		return err
 	}
 	if b.RefusesKeys && staticpod.HasKeys(head) {

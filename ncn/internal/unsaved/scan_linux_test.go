@@ -35,7 +35,8 @@ func (r localRoot) write(t *testing.T, name, text string) {
 }
 
 func (r localRoot) Run(ctx context.Context, _ lifecycle.Node, c lifecycle.Command) (lifecycle.Result, error) {
-	relative := strings.NewReplacer("find / ", "find "+r.roots+" ", `-path "`, `-path ".`, " /proc/", " proc/")
+	relative := strings.NewReplacer("find / ", "find "+r.roots+" ", `-path "`, `-path ".`, " /proc/", " proc/",
+		"%Cs %p", "%Cs /%P", "cat /var/", "cat var/", "-L /bin", "-L bin")
 	cmd := exec.CommandContext(ctx, "/bin/sh", "-c", relative.Replace(c.Script))
 	cmd.Dir, cmd.Stdout = r.dir, c.Stdout
 	cmd.Stdin = strings.NewReader(strings.Join(c.Args, "\n") + "\n")

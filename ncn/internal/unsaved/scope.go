@@ -55,10 +55,16 @@ func Escape(name string) string {
 }
 
 // patterns returns everything that the scan skips.
-func (s Scope) patterns() []string {
+func (s Scope) patterns() []string { return s.listPatterns(true) }
+
+// rescuePatterns returns everything that a rescue copy skips.
+func (s Scope) rescuePatterns() []string { return s.listPatterns(false) }
+
+func (s Scope) listPatterns(withRescued bool) []string {
 	var all []string
 	for line := range strings.Lines(defaultDisposable) {
-		if !strings.HasPrefix(line, "#") {
+		line, isRescued := strings.CutPrefix(line, "+")
+		if !strings.HasPrefix(line, "#") && (withRescued || !isRescued) {
 			all = append(all, strings.Fields(line)...)
 		}
 	}

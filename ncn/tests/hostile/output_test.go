@@ -32,7 +32,7 @@ func TestEndlessOutputOfAWorkerIsCutOff(t *testing.T) {
 	const floodBytes = 512 << 20
 	chunk := bytes.Repeat([]byte("x"), 1<<20)
 	commands := []string{
-		"ncn.pod-files", "ncn.changed-files", "ncn.checksums", "ncn.volumes", "ncn.unsaved",
+		"ncn.pod-files", "ncn.changed-files", "ncn.checksums", "ncn.volumes", "ncn.unsaved", "ncn.rescue-list",
 	}
 
 	for _, command := range commands {

@@ -1,0 +1,60 @@
+package main
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// printFateOfOtherFiles says what becomes of the files on erased disks that are not restored.
+func printFateOfOtherFiles(w *console, spec ncn.Spec, nodes []ncn.NodePreview) {
+	uncopied := slices.DeleteFunc(slices.Clone(nodes), func(n ncn.NodePreview) bool { return n.TakesRescueCopy })
+	if len(uncopied) < len(nodes) {
+		w.printf("A rescue copy will keep /etc and other unpackaged files. It is not restored.")
+	}
+	if spec.Op.Erases() && slices.ContainsFunc(uncopied, func(n ncn.NodePreview) bool { return !n.UpToDate }) {
+		w.printf("Files on erased disks are lost unless backed up, including /etc and /var/log.")
+	}
+	if slices.ContainsFunc(uncopied, func(n ncn.NodePreview) bool { return n.DisksNotScanned }) {
+		w.printf("WARNING: the disks are not scanned for unsaved files, such as hostPath data.")
+	}
+}
+
+// printRescueCopies prints the commands that unpack the rescue copies that a job has taken.
+func (a *app) printRescueCopies(ctx context.Context, s job.Status) {
+	spec, err := job.SpecOf[ncn.Spec](s)
+	if err != nil || !spec.Op.Erases() || a.Quiet {
+		return
+	}
+
+	var commands []string
+	for _, h := range s.Hosts {
+		if h.Attempts == 0 || len(commands) > maxNodesInFull {
+			continue
+		}
+		name := h.Name + ncn.RescueSuffix
+		copies, _ := backup.List(ctx, a.site.NCN.Backups, name) // the job's result matters more
+		for _, c := range slices.Backward(copies) {
+			if !c.Time.Before(s.Began.Truncate(time.Second)) {
+				commands = append(commands, a.formatNcnctlCommand("backups", name, "--from", c.Prefix, "--unpack", name))
+			}
+		}
+	}
+
+	switch {
+	case len(commands) == 0:
+		return
+	case len(commands) > maxNodesInFull:
+		a.stdout.printf("Each node's rescue copy has its old /etc and unpackaged files. To unpack one:")
+		commands = commands[:1]
+	default:
+		a.stdout.printf("To get the old /etc and unpackaged files, unpack the rescue copy:")
+	}
+	for _, command := range commands {
+		a.stdout.printCommand(command)
+	}
+}

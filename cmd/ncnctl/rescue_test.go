@@ -1,0 +1,31 @@
+package main
+
+import (
+	"os"
+	"regexp"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle/fakes"
+)
+
+func TestPrintedCommandUnpacksTheRescueCopyOfItsJob(t *testing.T) {
+	onKubeadmCluster(t, withoutBMCs, func(o operator) {
+		key := fakes.File{Mode: 0o600, Data: []byte("key")}
+		require.NoError(o.t, o.Machine("worker1").PutFile("/etc/wireguard/wg0.conf", key))
+
+		stdout, stderr := o.expect(exitOK, "rebuild worker1 --confirm worker1")
+		o.expect(exitOK, "rebuild worker1 --confirm worker1") // its copy has only the new image's files
+
+		require.Contains(o.t, stderr, "A rescue copy will keep /etc")
+		printed := regexp.MustCompile(`ncnctl (backups worker1\.rescue .*--unpack) worker1\.rescue\n`)
+		command := printed.FindStringSubmatch(stdout)
+		require.NotNil(o.t, command, stdout)
+		dir := o.t.TempDir()
+		o.expect(exitOK, command[1]+" "+dir)
+		text, err := os.ReadFile(dir + "/etc/wireguard/wg0.conf")
+		require.NoError(o.t, err)
+		require.Equal(o.t, "key", string(text))
+	})
+}

@@ -1,0 +1,150 @@
+package unsaved_test
+
+import (
+	"archive/tar"
+	"bytes"
+	"io"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/ncn/internal/machine"
+	"github.com/ncnkit/lifecycle/ncn/internal/unsaved"
+)
+
+func listRescueFiles(t *testing.T, root localRoot) unsaved.Listing {
+	m := machine.Machine{Exec: root, Node: lifecycle.Node{Name: "worker1"}}
+	listing, err := unsaved.ListRescueFiles(t.Context(), m, unsaved.Scope{})
+	require.NoError(t, err)
+	return listing
+}
+
+// selectFiles returns the regular files that a rescue copy of root would have.
+func selectFiles(t *testing.T, root localRoot) []string {
+	listing := listRescueFiles(t, root)
+	require.Empty(t, listing.Gap)
+
+	paths, _ := listing.Select()
+	return slices.Sorted(slices.Values(slices.DeleteFunc(paths, func(name string) bool {
+		info, err := os.Lstat(root.dir + name)
+		require.NoError(t, err)
+		return !info.Mode().IsRegular()
+	})))
+}
+
+func TestRescueCopySkipsWhatDpkgOwns(t *testing.T) {
+	root := newLocalRoot(t, "")
+	root.write(t, "/var/lib/dpkg/info/base.list", "/.\n/bin/sh\n/usr/share/my doc\n/etc/hosts\n/root/.profile\n")
+	require.NoError(t, os.Symlink("usr/bin", root.dir+"/bin"))
+	for _, name := range []string{
+		"/usr/bin/sh", "/usr/share/my doc", "/etc/hosts", "/root/.profile", "/usr/bin/mytool", "/usr/share/caf\xe9 ",
+		"/etc/ssh/ssh_host_rsa_key", "/var/log/lastlog", "/usr/lib/python3/__pycache__/a.pyc",
+	} {
+		root.write(t, name, "x")
+	}
+
+	want := []string{"/etc/hosts", "/root/.profile", "/usr/bin/mytool", "/usr/share/caf\xe9 "}
+	require.Equal(t, want, selectFiles(t, root))
+}
+
+func TestRescueCopySkipsWhatRPMOwns(t *testing.T) {
+	if _, err := exec.LookPath("rpmbuild"); err != nil {
+		t.Skip("SKIPPED a real RPM database: rpmbuild is not installed")
+	}
+	root := newLocalRoot(t, "")
+	home := t.TempDir()
+	t.Setenv("HOME", home)
+	require.NoError(t, os.WriteFile(home+"/.rpmmacros", []byte("%_dbpath "+root.dir+"/var/lib/rpm\n"), 0o600))
+	const files = "/usr/bin/agent /etc/agent.conf /root/.bashrc"
+	require.NoError(t, os.WriteFile(home+"/agent.spec", []byte(`Name: agent
+Version: 1
+Release: 1
+Summary: test
+License: MIT
+BuildArch: noarch
+%description
+test
+%install
+for file in `+files+`; do install -D /dev/null %{buildroot}$file; done
+%files
+`+strings.ReplaceAll(files, " ", "\n")+"\n"), 0o600))
+	install := exec.CommandContext(t.Context(), "sh", "-c",
+		"rpmbuild -bb ~/agent.spec && rpm --install --justdb --nodeps ~/rpmbuild/RPMS/noarch/agent-1-1.noarch.rpm")
+	out, err := install.CombinedOutput()
+	require.NoError(t, err, "%s", out)
+	for name := range strings.FieldsSeq(files + " /usr/bin/mytool") {
+		root.write(t, name, "x")
+	}
+
+	require.Equal(t, []string{"/etc/agent.conf", "/root/.bashrc", "/usr/bin/mytool"}, selectFiles(t, root))
+}
+
+func TestRescueCopyEntersOnlyTheSystemsFileSystems(t *testing.T) {
+	root := newLocalRoot(t, `overlay /etc overlay rw 0 0
+/dev/mapper/el-audit /var/log/audit xfs rw 0 0
+rpool/ROOT/ubuntu/usr/local /usr/local zfs rw 0 0
+filer:/home /home nfs4 rw 0 0
+/dev/sdd4 /mnt/pit\040data ext4 rw 0 0
+`)
+	for _, dir := range []string{"/etc", "/var/log/audit", "/usr/local", "/home", "/mnt/pit data"} {
+		root.write(t, dir+"/a", "x")
+	}
+
+	require.Equal(t, []string{"/etc/a", "/usr/local/a", "/var/log/audit/a"}, selectFiles(t, root))
+}
+
+func TestFailureOfFindIsAGapInTheRescueCopy(t *testing.T) {
+	const vanished = "find: '/srv/build': No such file or directory\n"
+	tests := map[string]struct{ stderr, end, gap string }{
+		"vanished":   {vanished, "exit 1", ""},
+		"I/O error":  {vanished + "find: '/etc': Input/output error\n", "exit 1", "find: '/etc': Input/output error"},
+		"killed":     {vanished, "kill -PIPE $$", "find has exited with status 141"},
+		"no message": {"", "exit 1", "find has exited with status 1"},
+	}
+
+	for name, find := range tests {
+		t.Run(name, func(t *testing.T) {
+			bin := t.TempDir()
+			script := "#!/bin/sh\ncat >&2 <<EOF\n" + find.stderr + "EOF\n" + find.end
+			require.NoError(t, os.WriteFile(bin+"/find", []byte(script), 0o700))
+			t.Setenv("PATH", bin+":"+os.Getenv("PATH"))
+
+			require.Equal(t, find.gap, listRescueFiles(t, newLocalRoot(t, "")).Gap)
+		})
+	}
+}
+
+func TestRescueScriptReportsOnlyUnreadableFiles(t *testing.T) {
+	root := newLocalRoot(t, "")
+	const oddName = `/etc/-C a\n `
+	root.write(t, oddName, "text")
+	archive := func(names ...string) (stdout *bytes.Buffer, stderr string) {
+		var problems strings.Builder
+		stdout = new(bytes.Buffer)
+		cmd := exec.CommandContext(t.Context(), "/bin/sh", "-c", machine.Scripts()["ncn.rescue"])
+		cmd.Stdin = strings.NewReader("." + root.dir + strings.Join(names, "\n."+root.dir) + "\n")
+		cmd.Stdout, cmd.Stderr = stdout, &problems
+		require.NoError(t, cmd.Run())
+		return stdout, problems.String()
+	}
+
+	stdout, stderr := archive("/var/log/rotated", oddName)
+
+	require.Empty(t, stderr)
+	entries := tar.NewReader(stdout)
+	h, err := entries.Next()
+	require.NoError(t, err)
+	require.Equal(t, "."+root.dir+oddName, h.Name)
+	text, err := io.ReadAll(entries)
+	require.NoError(t, err)
+	require.Equal(t, "text", string(text))
+
+	_, stderr = archive(oddName + "/beneath a file")
+
+	require.Regexp(t, "^unreadable tar: .*Not a directory\n$", stderr)
+}

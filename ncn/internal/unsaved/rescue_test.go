@@ -1,0 +1,61 @@
+package unsaved
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestLimitsOfARescueCopyApplyToEachLocation(t *testing.T) {
+	listing := parseListing(fmt.Sprintf("f %[1]d 0 0 /opt/a/1\nf %[1]d 0 0 /opt/a/2\nf %[1]d 0 0 /opt/b/1\n", 6<<30) +
+		fmt.Sprintf("f %d 0 0 /var/log/syslog\ncomplete\n", 50<<30))
+	for range maxRescueFiles + 1 {
+		listing.entries = append(listing.entries, entry{path: "/srv/mail/a", isFile: true})
+	}
+
+	require.Equal(t, []Location{
+		{Path: "/opt/a", Files: 2, Bytes: 12 << 30}, {Path: "/srv/mail", Files: 250_001},
+	}, listing.ListTooLarge())
+}
+
+func TestRescueCopyHasTheNewestLogsThatFit(t *testing.T) {
+	listing := parseListing(fmt.Sprintf(`d 4096 1 1 /var/log
+f %[1]d 10 10 /var/log/syslog.2
+f %[1]d 30 30 /var/log/syslog
+f %[1]d 20 20 /var/log/syslog.1
+f 100 5 5 /var/log/install.log
+f %[1]d 1 1 /etc/old
+complete
+`, 4<<30))
+
+	paths, omitted := listing.Select()
+
+	require.Equal(t, []string{"/var/log", "/etc/old", "/var/log/syslog", "/var/log/syslog.1", "/var/log/install.log"},
+		paths)
+	require.Equal(t, 1, omitted)
+}
+
+func TestOnlyRecentFilesOutsideVarCountAsEdited(t *testing.T) {
+	listing := parseListing("now 1000\nd 0 990 990 /etc\nf 1 990 990 /var/lib/a\nf 1 1 900 /etc/moved in\ncomplete\n")
+
+	require.Empty(t, listing.FindEdited(100*time.Second))
+	require.Equal(t, "/etc/moved in", listing.FindEdited(101*time.Second))
+}
+
+func TestListingThatMayMissFilesHasAGap(t *testing.T) {
+	tests := map[string]struct{ text, gap string }{
+		"no output":    {"", "incomplete"},
+		"cut off":      {"now 1\nf 1 1 1 /etc/a\n", "incomplete"},
+		"find fails":   {"error find: '/etc/a': Input/output error\n", "Input/output error"},
+		"newline":      {"f 1 1 1 /etc/a\x01b\ncomplete\n", `"/etc/a\nb" contains a newline`},
+		"invalid line": {"Welcome!\ncomplete\n", "Welcome!"},
+		"endless name": {"f 1 1 1 /" + strings.Repeat("a", 5000) + "\ncomplete\n", "invalid line"},
+	}
+
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) { require.Contains(t, parseListing(tt.text).Gap, tt.gap) })
+	}
+}

@@ -1,0 +1,296 @@
+package losses_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/test/rig"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+var handWrittenSettings = []string{
+	"/etc/wireguard/wg0.conf", "/etc/sudoers.d/ops", "/etc/cron.d/nightly-dump", "/etc/ssl/private/shop.key",
+	"/etc/systemd/system/tunnel.service", "/usr/local/bin/rotate-dumps", "/usr/share/nginx/html/status.html",
+	"/var/log/audit/audit.log", "/root/.bash_aliases",
+}
+
+// The scan for unsaved files reports these, but it is off on CSM.
+var unscannedData = []string{
+	"/root/notes.txt", "/home/ann/results.csv", "/srv/share/report.pdf", "/opt/site/license.dat",
+}
+
+// writeOnlyCopies writes files whose content is "only copy of NAME".
+func writeOnlyCopies(t *testing.T, m *fakes.Machine, names ...string) {
+	for _, name := range names {
+		require.NoError(t, m.PutFile(name, fakes.File{Mode: 0o600, Data: []byte("only copy of " + name)}))
+	}
+}
+
+// unpackRescueCopy returns the files in the node's newest rescue copy, by absolute path.
+func unpackRescueCopy(t *testing.T, site *ncn.Site, node string) map[string]string {
+	prefix, err := site.FindBackup(t.Context(), node+ncn.RescueSuffix)
+	require.NoError(t, err)
+	dir := t.TempDir()
+	entries, err := backup.Extract(t.Context(), site.Backups, prefix, dir)
+	require.NoError(t, err)
+
+	files := map[string]string{}
+	for _, e := range entries {
+		if e.Type == backup.File {
+			text, err := fs.ReadFile(os.DirFS(dir), e.Path)
+			require.NoError(t, err)
+			files["/"+e.Path] = string(text)
+		}
+	}
+	return files
+}
+
+func requireRescued(t *testing.T, site *ncn.Site, node string, names ...string) {
+	t.Helper()
+	files := unpackRescueCopy(t, site, node)
+	for _, name := range names {
+		require.Equal(t, "only copy of "+name, files[name])
+	}
+}
+
+func listRescueCopies(t *testing.T, site *ncn.Site, node string) []backup.Summary {
+	copies, err := backup.List(t.Context(), site.Backups, node+ncn.RescueSuffix)
+	require.NoError(t, err)
+	return copies
+}
+
+// largeFile makes the node list a file of that size, unless the script is told to skip its directory.
+type largeFile struct {
+	lifecycle.Runner
+	name  string
+	bytes int64
+}
+
+func (f largeFile) Run(ctx context.Context, n lifecycle.Node, c lifecycle.Command) (lifecycle.Result, error) {
+	if c.Name == "ncn.rescue-list" && !slices.Contains(c.Args, path.Dir(f.name)) {
+		fmt.Fprintln(c.Stdout, "f", f.bytes, 1, 1, f.name)
+	}
+	return f.Runner.Run(ctx, n, c)
+}
+
+// badSector makes tar report a file that it cannot read.
+type badSector struct{ lifecycle.Runner }
+
+func (s badSector) Run(ctx context.Context, n lifecycle.Node, c lifecycle.Command) (lifecycle.Result, error) {
+	out, err := s.Runner.Run(ctx, n, c)
+	if c.Name == "ncn.rescue" {
+		out.Stderr = []byte("unreadable tar: ./etc/a: Read error at byte 0: Input/output error\n")
+	}
+	return out, err
+}
+
+func TestRebuildKeepsACopyOfHandWrittenSettings(t *testing.T) {
+	for _, node := range []string{"worker2", "master2"} {
+		t.Run(node, func(t *testing.T) {
+			rig.RunOnKubeadmNode(t, node, rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+				writeOnlyCopies(t, n.Machine, handWrittenSettings...)
+				require.True(t, n.PreviewDetails(n.Spec()).TakesRescueCopy)
+
+				require.NoError(t, n.Rebuild())
+
+				requireRescued(t, n.Site, node, handWrittenSettings...)
+				_, err := n.Machine.Stat(handWrittenSettings[0])
+				require.ErrorIs(t, err, fs.ErrNotExist, "the copy is not restored")
+			})
+		})
+	}
+}
+
+func TestRebuildOnCSMKeepsACopyOfUnsavedFiles(t *testing.T) {
+	rig.RunOnNodes(t, rig.NodeOfEachRole(), func(t *testing.T, n *rig.NodeFixture) {
+		names := slices.Concat(unscannedData, handWrittenSettings)
+		writeOnlyCopies(t, n.Machine, names...)
+
+		n.MustRunOps(ncn.Rebuild)
+
+		requireRescued(t, n.Site, n.Name, names...)
+	})
+}
+
+func TestSeparateWipeKeepsOneRescueCopy(t *testing.T) {
+	rig.RunOnNodes(t, []string{"ncn-w002"}, func(t *testing.T, n *rig.NodeFixture) {
+		writeOnlyCopies(t, n.Machine, "/etc/sudoers.d/ops")
+
+		n.MustRunOps(ncn.Drain, ncn.Wipe, ncn.Rebuild)
+
+		require.Len(t, listRescueCopies(t, n.Site, n.Name), 1, "a wiped node may hang, so it is not copied again")
+		requireRescued(t, n.Site, n.Name, "/etc/sudoers.d/ops")
+	})
+}
+
+func TestRescueCopyLeavesOutWhatHasAnotherFate(t *testing.T) {
+	omitted := map[string]string{
+		"/etc/site/saved":             "is in the backup",
+		"/srv/data/kept":              "is on a kept disk",
+		"/opt/scratch/a":              "is accepted",
+		"/usr/local/share/models/a":   "is accepted, although no rule reports it",
+		"/etc/agent/state":            "is disposable",
+		"/var/cache/apt/a.deb":        "is a cache",
+		"/var/lib/kubelet/pki/a.pem":  "is runtime state",
+		"/etc/kubernetes/pki/own.key": "is among the cluster's credentials",
+	}
+	const keys = "kind: EncryptionConfiguration\nresources: [{providers: [{aescbc: {keys: [{secret: c2VjcmV0}]}}]}]\n"
+
+	rig.RunOnKubeadmNode(t, "master2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		for name := range omitted {
+			n.WriteFile(name, "text")
+		}
+		n.WriteFile("/etc/old-keys.yaml", keys)
+		n.Site.BackupPaths = map[lifecycle.Role][]string{ncn.Master: {"/etc/site"}}
+		n.Site.DisposablePaths = []string{"/etc/agent"}
+
+		err := n.Rebuild(ncn.Accept("data:/opt/scratch", rig.Reason), ncn.Accept("data:/usr/local/share", rig.Reason))
+
+		require.NoError(t, err)
+		files := unpackRescueCopy(t, n.Site, n.Node)
+		for name, reason := range omitted {
+			require.NotContains(t, files, name, reason)
+		}
+		require.NotContains(t, files, "/etc/old-keys.yaml", "the store is not encrypted")
+		require.NotContains(t, files, "/etc/kubernetes/admin.conf")
+		require.Contains(t, files, "/etc/kubernetes/manifests/kube-apiserver.yaml")
+	})
+}
+
+func TestDisposableRootTurnsTheRescueCopyOff(t *testing.T) {
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		n.Site.DisposablePaths = []string{"/"}
+		require.False(t, n.PreviewDetails(n.Spec()).TakesRescueCopy)
+
+		require.NoError(t, n.Rebuild())
+
+		require.Empty(t, listRescueCopies(t, n.Site, n.Node))
+	})
+}
+
+func TestLocationTooLargeForTheRescueCopyIsALoss(t *testing.T) {
+	rig.RunOnNodes(t, []string{"ncn-w002"}, func(t *testing.T, n *rig.NodeFixture) {
+		writeOnlyCopies(t, n.Machine, "/opt/images/index", "/opt/site/license")
+		n.Site.Exec = largeFile{n.Site.Exec, "/opt/images/a.iso", 11 << 30}
+
+		rig.RequireConsentError(t, n.RunOp(ncn.Rebuild), "data:/opt/images")
+		require.False(t, rig.IsCordoned(n.Cluster, n.Name))
+
+		require.NoError(t, n.RunOp(ncn.Rebuild, ncn.Accept("data:/opt/images", rig.Reason)))
+		requireRescued(t, n.Site, n.Name, "/opt/site/license")
+		require.NotContains(t, unpackRescueCopy(t, n.Site, n.Name), "/opt/images/index")
+	})
+}
+
+func TestOldLogsDoNotRefuseANode(t *testing.T) {
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		writeOnlyCopies(t, n.Machine, "/var/log/syslog")
+		n.Site.Exec = largeFile{n.Site.Exec, "/var/log/syslog.9", 50 << 30}
+
+		require.NoError(t, n.Rebuild())
+
+		requireRescued(t, n.Site, n.Node, "/var/log/syslog")
+	})
+}
+
+func TestFileThatTheRescueCopyCannotListIsALoss(t *testing.T) {
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		writeOnlyCopies(t, n.Machine, "/etc/two\nlines", "/etc/sudoers.d/ops")
+
+		requireRefusedFor(n, n.Rebuild(), "data:unknown")
+
+		require.NoError(t, n.Rebuild(ncn.Accept("data:unknown", rig.Reason)))
+		requireRescued(t, n.Site, n.Node, "/etc/sudoers.d/ops")
+	})
+}
+
+func TestGapThatAppearsAfterPlanningStopsTheRebuild(t *testing.T) {
+	causes := map[string]func(*rig.KubeadmNode){
+		"unlisted file": func(n *rig.KubeadmNode) {
+			n.AfterStep("drain", func(lifecycle.Event) { n.WriteFile("/etc/two\nlines", "text") })
+		},
+		"unreadable file": func(n *rig.KubeadmNode) { n.Site.Exec = badSector{n.Site.Exec} },
+	}
+
+	for name, cause := range causes {
+		t.Run(name, func(t *testing.T) {
+			rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+				cause(n)
+
+				require.ErrorContains(t, n.RunRebuildJob(), "loss ID: data:unknown")
+				n.RequireOldSystem()
+				require.Empty(t, listRescueCopies(t, n.Site, n.Node))
+
+				require.NoError(t, n.UpdateJob(n.Spec().WithConsent(rig.ConsentToLosses(n.Node, "data:unknown"))))
+			})
+		})
+	}
+}
+
+func TestNodeIsNotErasedIfItsRescueCopyIsGone(t *testing.T) {
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		n.AfterStep("backup", func(lifecycle.Event) {
+			prefix := listRescueCopies(t, n.Site, n.Node)[0].Prefix
+			require.NoError(t, backup.Remove(fakes.AllowUnsafe(t.Context()), n.Site.Backups, prefix))
+		})
+
+		require.ErrorContains(t, n.Rebuild(), "worker2.rescue")
+
+		n.RequireOldSystem()
+	})
+}
+
+func TestFileThatIsEditedWhileTheJobIsInterruptedIsRescued(t *testing.T) {
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		n.KillJobAfter("backup", n.Spec())
+		n.RestartController()
+		time.Sleep(time.Hour)
+		writeOnlyCopies(t, n.Machine, "/etc/sudoers.d/ops")
+
+		require.ErrorContains(t, n.ContinueJob(), "/etc/sudoers.d/ops has changed since the rescue copy")
+		n.RequireOldSystem()
+
+		require.NoError(t, n.ContinueJob())
+		requireRescued(t, n.Site, n.Node, "/etc/sudoers.d/ops")
+	})
+}
+
+func TestRetentionKeepsEveryRescueCopy(t *testing.T) {
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		keep := backup.RetentionPolicy{KeepLast: 1}
+		n.Site.Retention = &keep
+		require.NoError(t, errors.Join(n.Rebuild(), n.Rebuild(), ncn.Backup(t.Context(), n.Host())))
+
+		_, err := backup.ApplyRetentionPolicy(t.Context(), n.Site.Backups, n.Node+ncn.RescueSuffix, keep)
+
+		require.NoError(t, err)
+		require.Len(t, listRescueCopies(t, n.Site, n.Node), 2)
+	})
+}
+
+func TestRescueCopyIsNotASourceForARestore(t *testing.T) {
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		writeOnlyCopies(t, n.Machine, "/etc/sudoers.d/ops")
+		require.NoError(t, n.Rebuild())
+		prefix := listRescueCopies(t, n.Site, n.Node)[0].Prefix
+		require.True(t, strings.HasPrefix(prefix, "ncn-backups/worker2.rescue/"))
+
+		require.Error(t, ncn.Restore(t.Context(), n.Host(), ncn.FromBackup(prefix)))
+
+		_, err := n.Machine.Stat("/etc/sudoers.d/ops")
+		require.ErrorIs(t, err, fs.ErrNotExist, "the copy is not restored")
+	})
+}
