@@ -66,9 +66,10 @@ type Site struct {
 	//
 	// A rebuild, wipe or restore stops these services while it copies their data, and a restore
 	// replaces each directory as a whole. A rebuilt node returns to service only if those that ran
-	// before are running. The rebuild stops before it erases anything if systemd has to kill one of
-	// them, or if another service or a container outside Kubernetes uses a path in BackupPaths. An
-	// entry is ignored on a node that has neither its unit nor data in its directory.
+	// before are running, and still use their directories. The rebuild stops before it erases
+	// anything if one of them or its container is killed or fails while stopping, or if another
+	// service or a container outside Kubernetes uses a path in BackupPaths. An entry is ignored on
+	// a node that has neither its unit nor data in its directory.
 	BackupServices map[string]string
 
 	// DisposablePaths lists what a rebuild may erase without consent and without a rescue copy, in

@@ -187,7 +187,9 @@ func (r databaseRunner) Run(ctx context.Context, host lifecycle.Node, c lifecycl
 
 func (r databaseRunner) runLocally(c lifecycle.Command) (lifecycle.Result, error) {
 	var stdout, stderr bytes.Buffer
-	cmd := r.command(strings.ReplaceAll(c.Script, "/run/lifecycle", r.dir+"/run"))
+	ownRunDirs := strings.NewReplacer(
+		"/run/lifecycle", r.dir+"/run", "/run/docker", r.dir+"/docker", "/run/libpod", r.dir+"/libpod")
+	cmd := r.command(ownRunDirs.Replace(c.Script))
 	cmd.Stdin = strings.NewReader(strings.Join(c.Args, "\n") + "\n")
 	cmd.Stdout = &stdout
 	cmd.Stderr = &stderr

@@ -61,8 +61,9 @@ func (b Backup) CheckDatabasesCanBeRestored(ctx context.Context) error {
 	return b.checkUnused(ctx, paths, databases)
 }
 
-// StopDatabases stops the declared databases. A unit that systemd had to kill may not have saved
-// its data. That is an error if needsData is true and the unit is not waived, otherwise a warning.
+// StopDatabases stops the declared databases. A unit that was killed or has failed may not have
+// saved its data. That is an error if needsData is true and the unit is not waived, otherwise a
+// warning.
 func (b Backup) StopDatabases(ctx context.Context, needsData bool) error {
 	var tolerated []string
 	for _, s := range b.Databases {
@@ -74,8 +75,9 @@ func (b Backup) StopDatabases(ctx context.Context, needsData bool) error {
 			if needsData && !b.isWaived(unit) && !b.isWaived(s.Unit) {
 				waiver := ServiceWaiver + unit
 				refusal := lifecycle.Precondition.Errorf(
-					"%s was killed while it was stopping, and may not have saved its data; check the data and "+
-						"raise its TimeoutStopSec (a service that is always killed can be waived as %s)", unit, waiver)
+					"%s was killed or failed while it was stopping, and may not have saved its data; check the data "+
+						"and its log, and raise its TimeoutStopSec or its container's stop timeout if it was too slow "+
+						"(a service that never stops cleanly can be waived as %s)", unit, waiver)
 				return lifecycle.WrapOption(refusal, "Spec.Waive["+waiver+"]")
 			}
 		}
@@ -99,7 +101,7 @@ func (b Backup) RestartDatabases(ctx context.Context) error {
 
 func warnOfKilled(ctx context.Context, units []string) {
 	if len(units) > 0 {
-		lifecycle.SetStepWarning(ctx, fmt.Sprintf("systemd had to kill %.500s", strings.Join(units, ", ")))
+		lifecycle.SetStepWarning(ctx, fmt.Sprintf("%.500s did not stop cleanly", strings.Join(units, ", ")))
 	}
 }
 
@@ -145,6 +147,24 @@ func (b Backup) checkStoppedAndUnused(ctx context.Context, paths []string) error
 		}
 	}
 	return b.RefuseUses(uses)
+}
+
+// listStoppedForRestore returns the recorded databases that a restore has already stopped, in order
+// to move their data aside.
+func (b Backup) listStoppedForRestore(ctx context.Context, s State) (stopped []hostservice.Database, err error) {
+	if s.Stage == Restoring {
+		return s.Last.Databases, nil
+	}
+	databases, err := hostservice.ReadStatus(ctx, b.Machine, s.Last.Databases)
+	if err != nil {
+		return nil, err
+	}
+	for _, db := range databases {
+		if db.IsSuspended() {
+			stopped = append(stopped, db.Database)
+		}
+	}
+	return stopped, nil
 }
 
 // checkHasUnit returns an error if the node has a database's data but not its unit, because we

@@ -52,6 +52,9 @@ func (s Status) IsActive() bool {
 	return slices.ContainsFunc(s.units, func(u unitState) bool { return u.state == running || u.state == changing })
 }
 
+// IsSuspended reports whether [Stop] has stopped the database, and it is not running again.
+func (s Status) IsSuspended() bool { return len(s.Running) > 0 && !s.IsActive() }
+
 // ReadStatus returns the status of each database, in order. It uses only their Unit and Dir.
 func ReadStatus(ctx context.Context, m machine.Machine, databases []Database) (all []Status, err error) {
 	for _, s := range databases {

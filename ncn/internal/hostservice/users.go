@@ -56,7 +56,7 @@ func (u Use) Dir() string {
 
 // IsEndedByStopping reports whether stopping the database is expected to end the use.
 func (u Use) IsEndedByStopping(s Status) bool {
-	isInDir := strings.HasPrefix(u.Path+"/", s.Dir+"/")
+	isInDir := u.isIn(s.Dir)
 	// The service may shut down a virtual machine or a container that runs outside its cgroup.
 	mayBeGuest := u.Unit == "" || u.Unit == "docker.service"
 	if mayBeGuest && isInDir && s.HasUnit() {
@@ -68,6 +68,8 @@ func (u Use) IsEndedByStopping(s Status) bool {
 	isDeclarationPlausible := isInDir || s.HasData
 	return isDeclarationPlausible && u.BelongsTo(s)
 }
+
+func (u Use) isIn(dir string) bool { return strings.HasPrefix(u.Path+"/", dir+"/") }
 
 // BelongsTo reports whether stopping the database stops the process's unit.
 func (u Use) BelongsTo(s Status) bool { return slices.Contains(s.affected, u.Unit) }

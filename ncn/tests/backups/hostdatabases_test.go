@@ -461,7 +461,7 @@ func TestRebuildStopsIfAServiceWasKilledBeforeItSaved(t *testing.T) {
 			require.Error(t, n.Rebuild())
 
 			n.RequireInService(rig.NeverReinstalled)
-			require.Contains(t, warnings, "systemd had to kill redis-server.service")
+			require.Contains(t, warnings, "redis-server.service did not stop cleanly")
 		})
 	})
 

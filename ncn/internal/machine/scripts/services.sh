@@ -3,7 +3,8 @@
 # Arguments: a subcommand, then its arguments.
 #   status UNIT DIRECTORY            changes nothing; see print_status. DIRECTORY may be empty.
 #   stop UNIT DIRECTORY              stops the unit, and those that belong to it, need it or would start it again;
-#                                    prints "killed NAME" for each that was killed, also by an earlier "stop"
+#                                    prints "killed NAME" for each that was killed or has failed, also in an earlier
+#                                    "stop", and for UNIT if that is true of a container that mounts DIRECTORY
 #   chown UNIT DIRECTORY USER GROUP  gives the directory to this system's account for the service, and likewise the
 #                                    paths that follow after their number
 #   start UNITS                      starts the units that "stop" has stopped, and those on the line UNITS; also prints
@@ -11,6 +12,8 @@
 set -euf
 export LC_ALL=C
 stopped=/run/lifecycle/stopped
+containers=$stopped/.containers # see record_containers
+dirs=$stopped/.dirs             # the directory of each declared unit
 owners=/run/lifecycle/owners
 restore_mark=/var/lib/lifecycle/files # see mark-files.sh
 
@@ -140,14 +143,85 @@ print_owned() {
   find /etc /var/log -xdev '(' "$@" ')' -prune -print 2>/dev/null | head -n 100 | sed 's/^/owns /'
 }
 
-# "systemctl stop" also succeeds if it kills the service. Result has only the first failure, such as that of ExecStop,
-# so also look for a main process that has ended with CLD_KILLED and SIGKILL.
+# Shells, Java and containers exit with 128 plus the number of the signal that has asked them to stop. These are the
+# signals that systemd considers a clean end: systemd.service(5), SuccessExitStatus.
+is_stop_signal() { case $1 in 129 | 130 | 141 | 143) ;; *) return 1 ;; esac }
+
+# "systemctl stop" also succeeds if the service is killed or fails. Result has only the first failure, such as that of
+# ExecStop, so also look at the main process, whose code is 1 if it has exited, and 2 if a signal has ended it.
 was_killed() {
-  case $(show "$1" Result) in
-  '' | success) return 1 ;;
-  timeout | oom-kill) return 0 ;;
+  result=$(show "$1" Result) main_status=$(show "$1" ExecMainStatus)
+  case $result,$(show "$1" ExecMainCode) in
+  ,* | success,*) return 1 ;;
+  exit-code,1) ! is_stop_signal "$main_status" ;;
+  timeout,* | oom-kill,* | watchdog,* | core-dump,* | exit-code,*) return 0 ;;
+  *,2) ! is_stop_signal $((128 + main_status)) ;;
+  *) return 1 ;; # The stop has interrupted the start.
   esac
-  [ "$(show "$1" ExecMainCode) $(show "$1" ExecMainStatus)" = '2 9' ]
+}
+
+# Does not start Docker through its socket, and does not make an unused Podman set up its storage.
+is_engine_up() {
+  command -v "$1" >/dev/null || return 1
+  case $1 in
+  docker) [ -d /run/docker ] && [ "$(show docker.service ActiveState)" = active ] ;;
+  podman) [ -d /run/libpod ] ;;
+  esac
+}
+
+# Engines kill a container after its own timeout, which no unit may notice. This writes a file for each running
+# container, with a line "ENGINE TIME TIMEOUT FILE", and then the paths that it mounts for writing. FILE is where Docker
+# keeps its state. All containers are recorded, because this stop may also end those of another declared unit.
+record_containers() {
+  format='{{json .Config}}{{range .Mounts}}{{if .RW}}{{println}}{{.Source}}{{end}}{{end}}'
+  for engine in docker podman; do
+    is_engine_up $engine || continue
+    root=$([ $engine != docker ] || docker info --format '{{.DockerRootDir}}')
+    ids=$($engine ps --quiet --no-trunc) # If this fails, so does the stop, before it has changed anything.
+    for id in $ids; do
+      details=$($engine container inspect --format "$format" "$id") || continue # It is gone.
+      timeout=$(printf '%s\n' "$details" | sed -n '1s/.*"StopTimeout":\(-\{0,1\}[0-9]*\).*/\1/p')
+      printf '%s\n' "$details" | sed 1d | {
+        printf '%s\n' "$engine $(date +%s) ${timeout:-10} $root/containers/$id/config.v2.json"
+        while IFS= read -r source; do readlink -f -- "$source" || true; done
+      } >"$containers/$id"
+    done
+  done
+}
+
+# exit_status_of ID prints the status of a recorded container, or 0 if it is still running.
+exit_status_of() {
+  read -r engine since timeout state <"$containers/$1"
+  if is_engine_up "$engine"; then
+    "$engine" container inspect --format '{{.State.ExitCode}}' "$1" 2>/dev/null | grep . && return
+    case $engine in # A removed container has left only its events.
+    docker) docker events --since "$since" --until "$(date +%s.%N)" --filter event=die --filter "container=$1" \
+      --format '{{.Actor.Attributes.exitCode}}' ;;
+    podman) podman events --since "$since" --stream=false --filter event=died --filter "container=$1" \
+      --format '{{.ContainerExitCode}}' ;;
+    esac | tail -n 1 | grep . && return
+  fi
+  grep -so '"ExitCode":[0-9]*' "$state" | sed -n '1s/.*://p' | grep . && return
+  # Nothing is left of it. It cannot have been killed before its timeout, but may have been after it.
+  [ -e "$containers/.$1" ] || echo $((timeout >= 0 && $(date +%s) - since >= timeout ? 137 : 0)) >"$containers/.$1"
+  cat "$containers/.$1"
+}
+
+# mounts_dir ID DIRECTORY tests whether a recorded container could write to the directory, or to a part of it.
+mounts_dir() {
+  DIR=$2 awk 'NR > 1 && (index($0 "/", ENVIRON["DIR"] "/") == 1 || index(ENVIRON["DIR"], $0 "/") == 1) { found = 1 }
+    END { exit !found }' "$containers/$1"
+}
+
+print_killed_containers() {
+  for name; do
+    for id in $(ls "$containers"); do
+      mounts_dir "$id" "$(cat "$dirs/$name")" || continue
+      code=$(exit_status_of "$id")
+      case " 0 $(show "$name" SuccessExitStatus) " in *" $code "*) [ "$code" = 137 ] || continue ;; esac
+      is_stop_signal "$code" || printf 'killed %s\n' "$name"
+    done
+  done
 }
 
 print_killed() {
@@ -159,7 +233,7 @@ print_killed() {
 }
 
 stop_unit() {
-  mkdir -p "$stopped" "$owners"
+  mkdir -p "$containers" "$dirs" "$owners"
   # Only the first stop before a "chown" sees the image's directory. The later ones may see the restored one.
   if [ ! -s "$owners/$unit" ] && grep -sqE '^(restoring|returning) ' "$restore_mark"; then
     echo 0 0 >"$owners/$unit" # The node has rebooted since the restore, so only the names are left.
@@ -181,8 +255,14 @@ stop_unit() {
       add_to_batch "$name"
     fi
   done
-  [ -z "$batch" ] || systemctl stop -- $batch
+  set -- $units # The first is the declared unit under its full name.
+  { readlink -f -- "$dir" || printf '%s\n' "$dir"; } >"$dirs/$1"
+  if [ -n "$batch" ]; then
+    record_containers
+    systemctl stop -- $batch
+  fi
   print_killed $units
+  print_killed_containers "$1"
 }
 
 # Packages number their accounts in the order of their installation, so the IDs in a backup may be wrong here. The right
@@ -273,6 +353,7 @@ start_units() {
     [ "$(show "$name" ActiveState)" != deactivating ] || systemctl stop -- "$name" || true
   done
   print_killed $(ls "$stopped")
+  print_killed_containers $(ls "$dirs" 2>/dev/null)
   status=0
   if [ -n "$batch" ]; then
     # A unit that has failed without its data may have reached its start limit. The reset fails for unloaded units.
