@@ -6,6 +6,7 @@ conda=(kubernetes-server=1.34.3 kubernetes-node=1.34.3 etcd=3.4.16)
 pins=(systemd=252. openssh-server=9.2p1 containerd=1.6. linux-image-cloud-amd64=6.1.)
 guest=(systemd-sysv udev kmod containernetworking-plugins iptables iproute2 busybox-static tiny-initramfs)
 host=(qemu-system-x86 mmdebstrap e2fsprogs iproute2)
+suite=bookworm # the guests' release of Debian
 
 digest() { sha256sum | cut -c1-12; }
 digest_files() { find common.sh "$@" -type f | LC_ALL=C sort | xargs sha256sum | digest; }
@@ -68,7 +69,7 @@ bootstrap_debian() {
   mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Created-By: Packages' 'Codename: bookworm' | sed -n 1p)
   apt-config dump | sed -n '/^Acquire::http/Ip' >"$work/apt.conf"
   quietly mmdebstrap --variant=essential --aptopt="$work/apt.conf" --aptopt='Acquire::Retries "3"' \
-    --dpkgopt=force-unsafe-io --include="${pins[*]%=*} ${guest[*]}" "${@:2}" bookworm "$1" "deb $mirror bookworm main"
+    --dpkgopt=force-unsafe-io --include="${pins[*]%=*} ${guest[*]}" "${@:2}" "$suite" "$1" "deb $mirror $suite main"
 }
 
 # check_versions DIR NAME=VERSION...
