@@ -21,7 +21,7 @@ const (
 	WorksInDir  Usage = 2 // a working directory, or a container's mount
 )
 
-// usageInterval separates the two searches of [ReadUsage].
+// usageInterval separates the two searches of [ReadUsage] if an open file is the only evidence.
 const usageInterval = 2 * time.Second
 
 // ReadUsage sets the Usage of each running database. A use counts only if two searches find it,
@@ -41,8 +41,10 @@ func ReadUsage(ctx context.Context, m machine.Machine, all []Status) error {
 		return nil
 	}
 
-	if err := clock.Sleep(ctx, usageInterval); err != nil {
-		return err
+	if slices.ContainsFunc(all, func(s Status) bool { return s.usageIn(first) == HasFileOpen }) {
+		if err := clock.Sleep(ctx, usageInterval); err != nil {
+			return err
+		}
 	}
 	second, err := FindUses(ctx, m, dirs)
 	if err != nil {
