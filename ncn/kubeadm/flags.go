@@ -44,11 +44,13 @@ func listLostSettings(ctx context.Context, t ncn.Task) (losses []ncn.Loss, err e
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(old)) {
-		if !maps.Equal(old[name], joined[name]) {
+		pod, setting, _ := strings.Cut(name, " ")
+		isUpgrade := setting == "image" && old.awaitsUpgrade(pod, joined)
+		if !maps.Equal(old[name], joined[name]) && !isUpgrade {
 			losses = append(losses, ncn.Loss{
 				ID:          path.Join(strings.Fields(name)...),
 				Description: "the join drops or changes " + name + " of the node's manifests",
-				Remedy:      "to keep it, put it into extraArgs, extraEnvs or extraVolumes of the ConfigMap kubeadm-config",
+				Remedy:      remedyFor(setting),
 			})
 		}
 	}
@@ -67,8 +69,19 @@ func listLostSettings(ctx context.Context, t ncn.Task) (losses []ncn.Loss, err e
 	return losses, nil
 }
 
+func remedyFor(setting string) string {
+	switch setting {
+	case "image":
+		return "to keep it, set imageRepository, kubernetesVersion or etcd's imageTag in the ConfigMap kubeadm-config"
+	case "resources":
+		return "kubeadm-config has no field for them, so set them again with an action"
+	}
+	return "to keep it, put it into extraArgs, extraEnvs or extraVolumes of the ConfigMap kubeadm-config"
+}
+
 // renderControlPlane returns the settings that a join would write. It prefers the node's own
-// kubeadm, which most likely wrote the old manifests.
+// kubeadm, which most likely wrote the old manifests. As in the join, kubeadm copies the proxy
+// variables from the environment of the SSH session.
 func renderControlPlane(ctx context.Context, t ncn.Task) (controlPlane, error) {
 	s, err := readSettings(ctx, t)
 	if err != nil {

@@ -63,7 +63,6 @@ func TestSettingsThatAJoinWouldDropAreLosses(t *testing.T) {
 		"a comment":      {add: "\n#- --v=2"},
 		"other spelling": {from: "--secure-port=8443", to: "--secure_port" + next + "'8443'"},
 		"a bare switch":  {from: "--allow-privileged=true", to: "--allow-privileged"},
-		"a proxy":        {add: "\n    env: [{name: NO_PROXY, value: hunter2}]"},
 		"an older mount": {from: "mountPath: /etc/ssl/certs", to: "mountPath: /etc/pki"},
 		"a joined etcd": {
 			pod: "etcd", from: "--initial-cluster=",
@@ -71,6 +70,24 @@ func TestSettingsThatAJoinWouldDropAreLosses(t *testing.T) {
 		},
 		"an older etcd":  {pod: "etcd", from: "--watch-progress", to: "--experimental-watch-progress"},
 		"a further flag": {from: next + "--oidc-client-id=hunter2"},
+
+		"CPU in cores":               {from: "cpu: 250m", to: "cpu: 0.25"},
+		"CPU with an exponent":       {from: "cpu: 250m", to: "cpu: '25e-2'"},
+		"memory in bytes":            {pod: "etcd", from: "100Mi", to: "104857600"},
+		"memory in another unit":     {pod: "etcd", from: "100Mi", to: "102400Ki"},
+		"etcd from an older kubeadm": {pod: "etcd", from: "etcd:3.6.5-0", to: "etcd:3.5.21-0"},
+
+		"another registry": {from: "registry.k8s.io", to: "hunter2.example", lost: "image"},
+		"a newer release":  {from: ":v1.34.3", to: ":v1.34.10", lost: "image"},
+		"one older pod":    {pod: scheduler, from: ":v1.34.3", to: ":v1.34.2", lost: "image"},
+		"a digest":         {from: ":v1.34.3", to: ":v1.34.3@sha256:00", lost: "image"},
+		"a newer etcd":     {pod: "etcd", from: ":3.6.5-0", to: ":3.6.10-0", lost: "image"},
+		"a patched etcd":   {pod: "etcd", from: ":3.6.5-0", to: ":3.6.4-fips", lost: "image"},
+		"another etcd":     {pod: "etcd", from: "k8s.io/etcd:3.6.5-0", to: "example/etcd:v3.6.4", lost: "image"},
+		"a larger request": {from: "cpu: 250m", to: "cpu: 2", lost: "resources"},
+		"decimal memory":   {pod: "etcd", from: "100Mi", to: "100M", lost: "resources"},
+		"a limit":          {from: "cpu: 250m", to: "cpu: 250m\n      limits: {cpu: 250m}", lost: "resources"},
+		"a proxy":          {add: "\n    env: [{name: HTTPS_PROXY, value: '//u:hunter2@p'}]", lost: "env/HTTPS_PROXY"},
 
 		"a path":            {add: next + "--audit-policy-file=/hunter2", lost: "--audit-policy-file"},
 		"no path":           {add: next + "--oidc-issuer-url=https://hunter2", lost: "--oidc-issuer-url"},
@@ -112,6 +129,45 @@ func TestSettingsThatAJoinWouldDropAreLosses(t *testing.T) {
 			require.NotContains(t, fmt.Sprint(losses)+string(l.task.Outline.Note)+l.read("cluster/argv"), "hunter2")
 			left, _ := filepath.Glob(l.dir + "/n/run/lifecycle-render*")
 			require.Empty(t, left)
+		})
+	}
+}
+
+// The ConfigMap has the new version as soon as the first master is upgraded.
+func TestMasterThatAwaitsItsUpgradeLosesNothing(t *testing.T) {
+	l := newMasterLab(t)
+	for _, pod := range []string{server, "kube-controller-manager", scheduler} {
+		l.editManifest(pod, ":v1.34.3", ":v1.33.10")
+	}
+
+	losses, err := l.listLosses()
+
+	require.NoError(t, err)
+	require.Empty(t, losses)
+}
+
+func TestProxyIsComparedWithTheEnvironmentOfKubeadm(t *testing.T) {
+	const proxy = "http://user:hunter2@proxy.example"
+	tests := map[string]struct {
+		inManifest string
+		lost       int
+	}{
+		"the same proxy": {inManifest: "[{name: https_proxy, value: '" + proxy + "'}]"},
+		"a new proxy":    {inManifest: "[]"},
+		"another proxy":  {inManifest: "[{name: https_proxy, value: '" + proxy + ":81'}]", lost: 1},
+	}
+
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			l := newMasterLab(t)
+			l.write("n/proxy", proxy)
+			l.editManifest(server, "\n    image:", "\n    env: "+tt.inManifest+"\n    image:")
+
+			losses, err := l.listLosses()
+
+			require.NoError(t, err)
+			require.Len(t, losses, tt.lost)
+			require.NotContains(t, fmt.Sprint(losses)+l.read("cluster/argv"), "hunter2")
 		})
 	}
 }

@@ -2,10 +2,13 @@ package kubeadm
 
 import (
 	"fmt"
+	"math/big"
 	"path"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
+	"unicode"
 
 	"go.yaml.in/yaml/v3"
 )
@@ -27,13 +30,13 @@ var (
 		// These depend on the kubeadm and etcd versions.
 		`^etcd --(experimental-initial-corrupt-check|feature-gates=InitialCorruptCheck)=true$`,
 		`^etcd --(experimental-)?watch-progress-notify-interval=5s$`,
-		// These depend on kubeadm's environment and on which directories exist.
-		`^\S+ env \w*(?i:_proxy)=`,
+		// These depend on which directories exist.
 		`^\S+ mount /(etc/(ssl/certs|pki(/ca-trust|/tls/certs)?)|(etc|usr(/local)?/share)/ca-certificates)=`,
 		`^\S+ mount /usr/libexec/kubernetes/kubelet-plugins/volume/exec=`,
 	}, "|"))
-	flagWord     = regexp.MustCompile(`(?s)^--?([a-z][\w.-]*)(=.*)?$`)
-	unsafeInName = regexp.MustCompile(`[^\w ./-]`) // the names are used as loss IDs
+	releasedImage = regexp.MustCompile(`^(.+):v?(\d+)\.(\d+)\.(\d+)(?:-(\d+))?$`)
+	flagWord      = regexp.MustCompile(`(?s)^--?([a-z][\w.-]*)(=.*)?$`)
+	unsafeInName  = regexp.MustCompile(`[^\w ./-]`) // the names are used as loss IDs
 )
 
 type manifest struct {
@@ -48,8 +51,9 @@ type manifest struct {
 }
 
 type container struct {
-	Name          string
+	Name, Image   string
 	Command, Args []string
+	Resources     struct{ Requests, Limits map[string]string }
 	Env           []struct {
 		Name, Value string
 		From        any `yaml:"valueFrom"`
@@ -83,6 +87,13 @@ func parseControlPlane(files map[string][]byte) controlPlane {
 
 func (plane controlPlane) addContainer(pod string, m manifest, c container) {
 	plane.addFlags(pod, slices.Concat(c.Command, c.Args))
+	plane.add(pod+" image", c.Image)
+	for name, quantity := range c.Resources.Requests {
+		plane.add(pod+" resources", "request "+name+" "+normalizeQuantity(quantity))
+	}
+	for name, quantity := range c.Resources.Limits {
+		plane.add(pod+" resources", "limit "+name+" "+normalizeQuantity(quantity))
+	}
 	for _, v := range c.Env {
 		plane.add(pod+" env "+v.Name, fmt.Sprint(v.Value, v.From))
 	}
@@ -93,6 +104,50 @@ func (plane controlPlane) addContainer(pod string, m manifest, c container) {
 	for _, mount := range c.Mounts {
 		plane.add(pod+" mount "+path.Clean(mount.Path), path.Join(sources[mount.Name], mount.SubPath))
 	}
+}
+
+// normalizeQuantity returns the same text for equal quantities, such as 250m and 0.25. It knows the
+// suffixes that can spell kubeadm's requests (apimachinery, pkg/api/resource).
+func normalizeQuantity(text string) string {
+	units := map[string]string{
+		"": "1", "n": "1e-9", "u": "1e-6", "m": "1e-3", "k": "1e3", "M": "1e6", "G": "1e9",
+		"Ki": "1024", "Mi": "1048576", "Gi": "1073741824",
+	}
+	digits := strings.TrimRightFunc(text, unicode.IsLetter)
+	number, isNumber := new(big.Rat).SetString(digits)
+	unit, isUnit := new(big.Rat).SetString(units[text[len(digits):]])
+	if !isNumber || !isUnit {
+		return text
+	}
+	return number.Mul(number, unit).String()
+}
+
+// image returns the repository and the version of a pod's image. The version is nil unless the tag
+// is one that kubeadm chooses, such as v1.34.3 or 3.6.5-0.
+func (plane controlPlane) image(pod string) (repository string, version []int) {
+	for image := range plane[pod+" image"] {
+		if match := releasedImage.FindStringSubmatch(image); match != nil {
+			repository, version = match[1], make([]int, len(match)-2)
+			for i := range version {
+				version[i], _ = strconv.Atoi(match[i+2]) // 0 if there is no revision
+			}
+		}
+	}
+	return repository, version
+}
+
+// awaitsUpgrade reports whether a join only gives a pod the newer release that "kubeadm upgrade
+// node" would give it. The ConfigMap changes with the first master's upgrade, and the version of
+// etcd with the kubeadm package (kubernetes, cmd/kubeadm/app/images). kubeadm keeps the other three
+// pods at one version, so a difference between them is an edit.
+func (plane controlPlane) awaitsUpgrade(pod string, joined controlPlane) bool {
+	repository, version := plane.image(pod)
+	nextRepository, next := joined.image(pod)
+	isPinned := pod != "etcd" && slices.ContainsFunc(componentNames()[1:], func(other string) bool {
+		_, otherVersion := plane.image(other)
+		return slices.Compare(version, otherVersion) < 0
+	})
+	return repository == nextRepository && slices.Compare(version, next) < 0 && !isPinned
 }
 
 func (plane controlPlane) addFlags(pod string, words []string) {
