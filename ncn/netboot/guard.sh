@@ -8,8 +8,8 @@
 #   guard.sh failed REASON    reports a failure; before begin, the node reboots into its old system
 #
 # Every command keeps retrying while the server is unreachable. Before asking for permission, begin
-# checks the prerequisites of all commands: see check_installer and list_obstacles. If begin fails
-# after the server has admitted it, the node halts.
+# checks the prerequisites of all commands: see check_installer, check_kickstart and list_obstacles.
+# If begin fails after the server has admitted it, the node halts.
 # shellcheck disable=SC2013,SC2046,SC2086 # lists of devices and parameters are split on purpose
 set -u
 set -f
@@ -235,6 +235,31 @@ check_installer() {
 	[ -w "$efivars/BootOrder-$efi_global" ] || decline "the installer's efivarfs is read-only"
 }
 
+# check_kickstart declines the order if Anaconda would reject its kickstart, whose commands it parses
+# only after %pre has erased the disks (anaconda, pyanaconda/kickstart.py). Included files are not
+# read, because %pre may write them later. RHEL 7, with Python 2, is not checked.
+check_kickstart() {
+	python=$top/usr/libexec/platform-python # RHEL 8 has no python3 in its PATH
+	has "$python" || python=python3
+	[ -e "$top/run/install/ks.cfg" ] && has "$python" || return 0
+	problem=$(PYTHONIOENCODING=utf-8 "$python" -W ignore -c '
+import sys
+if sys.version_info.major < 3:
+    sys.exit()
+from pykickstart.parser import KickstartParser
+from pykickstart.version import makeVersion
+try:
+    from pyanaconda.core.kickstart import VERSION
+    syntax = makeVersion(VERSION)  # on RHEL 8, the default is the syntax of Fedora
+except ImportError:
+    syntax = makeVersion()
+try:
+    KickstartParser(syntax, followIncludes=False).readKickstart(sys.argv[1])
+except Exception as error:
+    sys.exit(str(error))
+' "$top/run/install/ks.cfg" 2>&1) || decline "the kickstart cannot be parsed; correct its template: $problem"
+}
+
 # list_obstacles DISK prints the reasons why clear_disks would fail on the disk. They are only
 # reported here, because only the server knows whether the disk will be erased.
 list_obstacles() {
@@ -255,7 +280,7 @@ begin() {
 		cat "$state/devices"
 		return
 	fi
-	[ -s "$state/begin" ] || check_installer >&2
+	[ -s "$state/begin" ] || { check_installer; check_kickstart; } >&2
 	identify || restart 'the kernel command line has no lifecycle.url and lifecycle.ticket'
 	udevadm settle >&2
 	[ -s "$state/begin" ] || {
