@@ -22,6 +22,7 @@ const (
 const (
 	EtcdLeave      = "etcd-leave"
 	Wipe           = "wipe"
+	BootParameters = "boot-parameters"
 	Arm            = "arm"
 	ArmSystem      = "arm-system"
 	BootDevice     = "boot-device"

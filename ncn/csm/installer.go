@@ -11,6 +11,8 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
+	"github.com/ncnkit/lifecycle/internal/stepid"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -183,11 +185,32 @@ func (i installer) Traits(ctx context.Context, image ncn.ImageRef) (ncn.ImageTra
 
 // checkFirstBoot implements [ncn.Platform].CheckFirstBoot.
 func (p *plugin) checkFirstBoot(ctx context.Context, order ncn.InstallOrder) error {
+	if err := p.checkKernelUnchanged(ctx, order); err != nil {
+		return err
+	}
+
 	switch order.Node.Role {
 	case lifecycle.Master:
 		return p.checkNotFirstMaster(ctx, order.Node)
 	case lifecycle.Storage:
 		return p.checkJoinsExistingCeph(ctx, order.Node)
+	}
+	return nil
+}
+
+// checkKernelUnchanged returns an error if another program has replaced the kernel or initrd that
+// the run has set. BSS stores them apart from metal.server, from which Status takes the image.
+func (p *plugin) checkKernelUnchanged(ctx context.Context, order ncn.InstallOrder) error {
+	if order.Image == nil || journal.LastRecord(ctx, stepid.BootParameters).Outcome != lifecycle.OutcomeDone {
+		return nil
+	}
+	entry, err := p.BSS.Get(ctx, order.Node.XName)
+	if err != nil {
+		return err
+	}
+	if image := bss.Image(*order.Image); entry.Kernel != image.KernelURL() || entry.Initrd != image.InitrdURL() {
+		return lifecycle.Precondition.Errorf("another program has replaced the kernel or initrd of the planned "+
+			"image %s in BSS; stop that program, then continue the job", order.Image)
 	}
 	return nil
 }
