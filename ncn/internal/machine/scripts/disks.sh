@@ -9,9 +9,10 @@
 set -eu
 # Reads the first and last sectors directly from the device, because blkid reports an unreadable device as blank.
 readable() {
+  dd=$(command -v gnudd) || dd=dd # iflag=direct fails in the Rust dd of Ubuntu 26.04 (uutils/coreutils, issue 12085)
   set -- "$1" $(blockdev --getss --getsize64 "$1") && [ $# -eq 3 ] &&
-    dd if="$1" of=/dev/null bs="$2" count=1 iflag=direct 2>/dev/null &&
-    dd if="$1" of=/dev/null bs="$2" count=1 iflag=direct skip=$(($3 / $2 - 1)) 2>/dev/null
+    "$dd" if="$1" of=/dev/null bs="$2" count=1 iflag=direct 2>/dev/null &&
+    "$dd" if="$1" of=/dev/null bs="$2" count=1 iflag=direct skip=$(($3 / $2 - 1)) 2>/dev/null
 }
 find_tag() { blkid --probe --output value "$@" 2>/dev/null; }
 signature() {
