@@ -120,4 +120,10 @@ func (l detailListing) hasAllVolumesOf(group string, isActive bool) bool {
 	return err == nil && len(l.volumes[group]) >= count
 }
 
-func (d *Device) isLVMMember() bool { return strings.HasPrefix(d.Signature, "LVM2_member") }
+// isLVMMember also recognizes a member whose probe has failed, by its active volumes. It may hide
+// inactive ones.
+func (d *Device) isLVMMember() bool {
+	carriesVolumes := slices.ContainsFunc(d.Children, func(child Device) bool { return child.Type == "lvm" })
+	isUnprobedMember := d.Type != "lvm" && carriesVolumes
+	return isUnprobedMember || strings.HasPrefix(d.Signature, "LVM2_member")
+}

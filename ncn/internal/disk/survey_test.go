@@ -79,6 +79,8 @@ func TestSurveyJudgesAPartitionBesideTheSystem(t *testing.T) {
 		"exported group":        {physicalVolume("sda1", "vg"), "group vg 1", part},
 		"two groups of a name":  {physicalVolume("sda1", "vg"), group + group, "vg/a " + part},
 		"unknown group":         {idle("LVM2_member", 1<<30), group, part},
+		"unreadable member":     {partition("sda1", "unreadable", "", volume("vg-a", "/var")), group, part},
+		"ambivalent member":     {partition("sda1", "ambivalent", "", volume("vg-a", "/var")), group, part},
 	}
 
 	for name, tt := range tests {
