@@ -20,6 +20,7 @@ type details struct {
 	volume          logicalVolume   // set if the device is an active logical volume
 	btrfs           string          // UUID of the mounted btrfs that uses the device
 	btrfsProfile    string          // the RAID level of its data
+	subvolumes      []subvolume     // of that btrfs
 	keys            []keyFile       // key files stored in the file system
 }
 

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path"
 	"slices"
 	"strconv"
 	"strings"
@@ -90,6 +91,7 @@ func addMounts(devices []Device, listing string) {
 	// findmnt names only one device of a btrfs file system, so those are keyed by UUID.
 	keyOf := func(device string) string { return cmp.Or(parsed.btrfs[parsed.devices[device].kernelName], device) }
 	byDevice := map[string][]Mount{}
+	subvolumes := map[string][]subvolume{}
 	fstab := map[string][]string{}
 	for line := range strings.Lines(listing) {
 		switch f := splitEscaped(line); {
@@ -99,12 +101,16 @@ func addMounts(devices []Device, listing string) {
 			byDevice[keyOf(f[2])] = append(byDevice[keyOf(f[2])], mount)
 		case f[0] == "fstab" && len(f) == 4:
 			fstab[f[1]] = f[2:]
+		case f[0] == "subvolume" && len(f) >= 4:
+			found := subvolume{id: f[2], path: path.Join("/", strings.Join(f[3:], " "))}
+			subvolumes[keyOf(f[1])] = append(subvolumes[keyOf(f[1])], found)
 		}
 	}
 
 	for i := range devices {
 		devices[i].Walk(func(d *Device) {
 			d.details = parsed.describe(d)
+			d.subvolumes = subvolumes[keyOf(d.Name)]
 			for _, mount := range byDevice[keyOf(d.Name)] {
 				if entry, ok := fstab[mount.Target]; ok {
 					mount.setFstabEntry(entry[0], entry[1])

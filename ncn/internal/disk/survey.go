@@ -138,8 +138,7 @@ func (l *layer) newMountedContent(noun string, m Mount) Content {
 // systemSubvolumes are mount points that distributions split off a btrfs root for its snapshots.
 var systemSubvolumes = []string{"/sysroot", "/.snapshots", "/opt", "/root", "/swap", "/var/cache"}
 
-// listSubvolumes returns the mounted subvolumes that hold data within one of the system's own file
-// systems.
+// listSubvolumes returns the subvolumes that hold data within one of the system's own file systems.
 func (l *layer) listSubvolumes(mounts []Mount) (data []Content) {
 	seen := map[string]bool{"/": true}
 	for _, m := range mounts {
@@ -148,7 +147,7 @@ func (l *layer) listSubvolumes(mounts []Mount) (data []Content) {
 		}
 		seen[m.root] = true
 	}
-	return data
+	return append(data, l.listUnmountedSubvolumes(mounts)...)
 }
 
 // describeUnmounted returns a noun phrase for a device without a persistent mount, or "" if it

@@ -6,6 +6,7 @@
 #   group GROUP COUNT                                a volume group, and the number of its volumes
 #   volume GROUP NAME UUID BYTES ROLE LAYOUT         a logical volume, active or not
 #   btrfs PATH                                       a device or the RAID level of a mounted btrfs, below /sys/fs/btrfs
+#   subvolume DEVICE ID PATH                         of a mounted btrfs, except read-only snapshots; "- /" if unknown
 #   key CONTAINER DEVICE FILE                        a key or header of crypttab, and the device that stores it
 set -eu
 mounted=$(findmnt -rvno TARGET,SOURCE,FSROOT,UUID,FSTYPE,OPTIONS)
@@ -20,6 +21,17 @@ report vgs -o vg_name,lv_count | while read -r line; do printf 'group %s\n' "$li
 report lvs --all -o vg_name,lv_name,lv_uuid,lv_size,lv_role,lv_layout | while read -r line; do printf 'volume %s\n' "$line"; done
 for entry in /sys/fs/btrfs/*/devices/* /sys/fs/btrfs/*/allocation/data/raid*; do
   [ ! -e "$entry" ] || printf 'btrfs %s\n' "${entry#/sys/fs/btrfs/}"
+done
+unescape() { env printf %b "$1"; } # the printf of dash does not know \x20
+list_subvolumes() { timeout -s KILL 60 btrfs subvolume list "$@" 2>/dev/null; }
+printf '%s\n' "$mounted" | awk '/ btrfs [^ ]*$/ && !seen[$2]++ { print $1, $2 }' | while read -r at device; do
+  at=$(unescape "$at")
+  if snapshots=$(list_subvolumes -rs "$at") && all=$(list_subvolumes -a "$at"); then
+    printf '%s\n' "$snapshots" "$all" | awk -v device="$device" '$5 == "cgen" { skip[$2] = 1 } { id = $2 }
+      !skip[id] && sub(/^ID [0-9]+ gen [0-9]+ top level [1-9][0-9]* path (<FS_TREE>\/)?/, "") { print "subvolume", device, id, $0 }'
+  else
+    printf 'subvolume %s - /\n' "$device"
+  fi
 done
 [ -e /etc/crypttab ] || exit 0
 while read -r name source key options || [ -n "$name" ]; do
