@@ -125,6 +125,10 @@ func (m *Machine) listVolumeAssets(erased []*blockdev.Device) (assets []asset) {
 			continue
 		}
 
+		if slices.ContainsFunc(m.listShares(), func(s fstabEntry) bool { return pathtree.IsWithin(dir, s.target) }) {
+			continue // on a server
+		}
+
 		a := asset{loss: "volume:" + o.Name, dir: dir}
 		if device, at := m.findMountOf(dir); device != nil && !slices.Contains(erased, m.devices.DiskOf(device.Name)) {
 			a.keptMount = at

@@ -91,7 +91,7 @@ func (c *Cluster) simulateScript(
 	case "ncn.file-users":
 		m.printFileUsers(cmd.Args[1:], stdout)
 	case "ncn.mount":
-		return m.mountByUUID(cmd.Args[0], cmd.Args[1], stderr)
+		return m.runMountScript(cmd.Args, stderr)
 	case "ncn.mark-files":
 		m.putFile(filesMark, strings.Join(cmd.Args, " ")+"\n", 0o644)
 

@@ -303,6 +303,7 @@ func (p *wipeProcess) eraseDisks(disks []string) {
 			p.exitWithState("failed the partition table of " + disks[0] + " is not erased")
 			return
 		}
+		p.machine.devices.ZeroStart(disks[0])
 
 		p.appendToStateFile("erased %s", disks[0])
 		p.eraseDisks(disks[1:])

@@ -113,9 +113,15 @@ func (m machineInternals) RunKubeadmScript(
 
 func (m *Machine) runKubeadmScript(call *Call, lines []string, stdout, stderr io.Writer) error {
 	lines = append(lines, "", "") // missing arguments are empty, as in a shell
-	if call.Name == "ncn.pod-files" {
+	switch call.Name {
+	case "ncn.pod-files":
 		m.printPodFiles(lines[0], lines[2:], stdout)
 		return nil
+	case "ncn.mounts":
+		m.printMounts(stdout)
+		return nil
+	case "ncn.mount":
+		return m.runMountScript(lines, stderr)
 	}
 
 	needsAdminConf := slices.Contains([]string{"kubeadm.probe", "kubeadm.token", "kubeadm.revoke"}, call.Name)
@@ -126,10 +132,6 @@ func (m *Machine) runKubeadmScript(call *Call, lines []string, stdout, stderr io
 	}
 
 	switch call.Name {
-	case "ncn.mounts":
-		m.printMounts(stdout)
-	case "ncn.mount":
-		return m.mountByUUID(lines[0], lines[1], stderr)
 	case "kubeadm.settings":
 		m.printKubeletSettings(stdout)
 	case "kubeadm.manifests", "kubeadm.render": // see rememberClusterConfiguration

@@ -20,10 +20,20 @@ func (m *Machine) printMounts(w io.Writer) {
 			}
 		})
 	}
+	m.printShares(w)
 	m.devices.PrintDetails(w)
 }
 
-// mountByUUID simulates mount.sh. The mount survives reboots, as one in fstab does.
+// runMountScript simulates mount.sh.
+func (m *Machine) runMountScript(args []string, stderr io.Writer) error {
+	if args[1] == "-" {
+		m.mountShare(args[0], args[5])
+		return nil
+	}
+	return m.mountByUUID(args[0], args[1], stderr)
+}
+
+// mountByUUID mounts a kept disk. The mount survives reboots, as one in fstab does.
 func (m *Machine) mountByUUID(target, uuid string, stderr io.Writer) error {
 	disk := m.devices.FindFileSystem(uuid)
 	if disk == nil {

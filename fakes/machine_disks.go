@@ -149,6 +149,13 @@ func (m machineInternals) ForceWipefs(name string) error {
 	return m.devices.ForceWipeSignatures(name)
 }
 
+// ZeroStart simulates dd writing zeros to the first MiB of a device.
+func (m machineInternals) ZeroStart(name string) {
+	m.cluster.mu.Lock()
+	defer m.cluster.mu.Unlock()
+	m.devices.ZeroStart(name)
+}
+
 // ZapPartitionTable simulates `sgdisk --zap-all`.
 func (m machineInternals) ZapPartitionTable(name string) error {
 	m.cluster.mu.Lock()

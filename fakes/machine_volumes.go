@@ -43,6 +43,9 @@ func (m *Machine) printVolumes(paths []string, w io.Writer) {
 			}
 		})
 	}
+	for _, share := range m.listShares() {
+		fmt.Fprintln(w, "mount", share.target, share.kind)
+	}
 
 	for _, name := range paths {
 		resolved, links := m.resolvePath(name)

@@ -108,21 +108,15 @@ func (n nodeComponents) mountKeptDisks(r *runbook) {
 }
 
 func (n nodeComponents) checkMountsHideNothingInUse(ctx context.Context, mounts []disk.Mount) error {
-	uses, err := hostservice.FindUses(ctx, n.machine, disk.Targets(mounts))
+	missing, err := findMissingMounts(ctx, n.machine, mounts) // a mounted share may hang
 	if err != nil {
 		return err
 	}
-	if len(uses) == 0 {
-		return nil
-	}
-
-	missing, err := findMissingMounts(ctx, n.machine, mounts)
+	uses, err := hostservice.FindUses(ctx, n.machine, disk.Targets(missing))
 	if err != nil {
 		return err
 	}
-	return n.files.RefuseUses(slices.DeleteFunc(uses, func(u hostservice.Use) bool {
-		return !disk.IsOnAny(missing, u.Path)
-	}))
+	return n.files.RefuseUses(uses)
 }
 
 // stopDatabasesSteps returns the step that stops the databases, or nil if the node has none.

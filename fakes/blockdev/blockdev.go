@@ -35,6 +35,9 @@ type Device struct {
 	// Transport is the transport of an NVMe disk: pcie, or the networks tcp, rdma and fc.
 	Transport  string
 	Unreadable bool // every read fails
+	// HasRawData means that the first MiB of a device without a signature is not blank. Erasing a
+	// signature leaves the rest of its header there.
+	HasRawData bool
 }
 
 // WalkTree calls visit for the device, and then for all devices on top of it.

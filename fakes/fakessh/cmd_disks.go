@@ -117,16 +117,32 @@ func runFindmnt(inv *invocation) int {
 	return 0
 }
 
-// runDd reads one sector of a device, to /dev/null.
+// runDd reads one sector of a device to /dev/null, or prints or zeroes its first MiB.
 func runDd(inv *invocation) int {
-	hasWrongCount := len(inv.args) < 5 || len(inv.args) > 6
-	if hasWrongCount || !strings.HasPrefix(inv.args[0], "if=/dev/") || inv.args[1] != "of=/dev/null" {
+	if len(inv.args) < 4 || len(inv.args) > 6 || !strings.HasPrefix(inv.args[0], "if=/dev/") {
 		return inv.failUnsupportedArgs()
 	}
 
 	name := strings.TrimPrefix(inv.args[0], "if=")
-	if d := inv.sh.machine.BlockDevice(name); d == nil || d.Unreadable {
+	if name == "/dev/zero" {
+		inv.sh.system.ZeroStart(strings.TrimPrefix(inv.args[1], "of="))
+		return 0
+	}
+	d := inv.sh.machine.BlockDevice(name)
+	if d == nil || d.Unreadable {
 		return inv.failWithMessage(1, "error reading '%s': Input/output error", name)
+	}
+
+	switch inv.args[1] {
+	case "of=/dev/null":
+	case "bs=1048576":
+		start := make([]byte, 1<<20)
+		if d.HasRawData {
+			start[0] = 1
+		}
+		_, _ = inv.out.Write(start)
+	default:
+		return inv.failUnsupportedArgs()
 	}
 	return 0
 }

@@ -225,6 +225,7 @@ func (s *Set) WipeSignatures(name string) error {
 		return nil
 	}
 
+	d.HasRawData = d.HasRawData || d.Signature != "" // only the magic bytes are erased
 	d.Signature, d.Label, d.Owner = "", "", ""
 	// Only writes to disks are checked, after their arrays were stopped.
 	if !strings.HasPrefix(d.Type, "raid") && d.Type != "crypt" {
@@ -255,6 +256,13 @@ func (s *Set) ZapPartitionTable(name string) error {
 	d.Signature = ""
 	s.OnErase(d)
 	return nil
+}
+
+// ZeroStart simulates dd writing zeros to the first MiB of a device.
+func (s *Set) ZeroStart(name string) {
+	if d := s.FindDevice(name); d != nil {
+		d.HasRawData = false
+	}
 }
 
 // ReleasePodMounts drops the mounts that only the namespaces of pods still have.

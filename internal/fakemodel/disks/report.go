@@ -85,6 +85,7 @@ func appendCacheKey(d *blockdev.Device, key []byte) []byte {
 	}
 	key = strconv.AppendInt(key, d.Size, 10)
 	key = strconv.AppendBool(strconv.AppendBool(key, d.ReadOnly), d.Unreadable)
+	key = strconv.AppendBool(key, d.HasRawData)
 	return strconv.AppendInt(key, int64(len(d.Children)), 10)
 }
 
@@ -123,6 +124,9 @@ func appendDeviceReport(out []byte, d *blockdev.Device) []byte {
 		return out
 	case d.Signature == "":
 		out = fmt.Appendf(out, "signature %s\n", name)
+		if d.HasRawData {
+			out = fmt.Appendf(out, "nonzero %s\n", name)
+		}
 	default:
 		addLine("signature", d.Signature)
 	}

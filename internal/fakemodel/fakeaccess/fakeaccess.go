@@ -104,6 +104,7 @@ type Machine interface {
 	VolumeGroup(name string) (group string, known bool)
 	Wipefs(name string) error
 	ZapPartitionTable(name string) error
+	ZeroStart(name string)
 
 	// Services and their commands:
 

@@ -83,7 +83,7 @@ func TestScriptDisks(t *testing.T) {
 		fields := strings.Fields(text)
 		require.GreaterOrEqual(t, len(fields), 2, text)
 		if fields[0] != "signature" {
-			require.Contains(t, []string{"label", "owner", "transport", "overlay"}, fields[0])
+			require.Contains(t, []string{"label", "owner", "transport", "overlay", "nonzero"}, fields[0])
 			continue
 		}
 		require.False(t, probed[fields[1]], "%s is probed twice", fields[1])

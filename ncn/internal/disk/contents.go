@@ -2,7 +2,7 @@ package disk
 
 // Contents describes what is on a node's disks.
 type Contents struct {
-	Mounts []Mount `json:"mounts,omitempty"` // mounts on non-system disks
+	Mounts []Mount `json:"mounts,omitempty"` // NFS shares, and mounts on non-system disks
 	Survey Survey  `json:"survey,omitzero"`
 	// WasRead is true if Mounts and Survey are complete, and may replace those in the last backup.
 	WasRead bool `json:"wasRead,omitempty"`
@@ -12,6 +12,28 @@ type Contents struct {
 // pending lists the mounts that have yet to be restored on a partially rebuilt node.
 func NewContents(devices []Device, pending []Mount) Contents {
 	return Contents{Mounts: MergeMounts(pending, FindMountsOffRoot(devices)), Survey: NewSurvey(devices), WasRead: true}
+}
+
+// NewContentsForWipe is NewContents for a node that a run wipes. No disk is mounted again, and
+// SelectForWipe refuses all foreign data that has a signature, so only the rest is surveyed.
+func NewContentsForWipe(devices []Device, pending []Mount) Contents {
+	var survey Survey
+	for _, l := range listLayers(physicalDisks(devices)) {
+		if l.hasRawData() && l.disks[0].Tran != "usb" {
+			survey.Data = append(survey.Data, l.newContent("raw data"))
+		}
+	}
+	sortAndNumber(survey.Data)
+
+	shares, lost := listShares(devices)
+	survey.LostShares = lost
+	return Contents{Mounts: MergeMounts(pending, sortForMounting(shares)), Survey: survey, WasRead: true}
+}
+
+// hasRawData reports whether a program may use the device directly, as some databases do. A logical
+// volume is judged by its group instead.
+func (d *Device) hasRawData() bool {
+	return d.isNonzero && len(d.Children) == 0 && d.Type != "lvm" && !d.isBootPartition()
 }
 
 // KeptMounts returns the mounts that are not on the erased disks, split into data, which the new

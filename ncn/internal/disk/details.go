@@ -125,6 +125,7 @@ func (l detailListing) hasAllVolumesOf(group string, isActive bool) bool {
 // inactive ones.
 func (d *Device) isLVMMember() bool {
 	carriesVolumes := slices.ContainsFunc(d.Children, func(child Device) bool { return child.Type == "lvm" })
-	isUnprobedMember := d.Type != "lvm" && carriesVolumes
+	isUnprobed := d.Signature == "unreadable" || d.Signature == "ambivalent" || d.isNonzero
+	isUnprobedMember := isUnprobed && d.Type != "lvm" && carriesVolumes
 	return isUnprobedMember || strings.HasPrefix(d.Signature, "LVM2_member")
 }

@@ -25,6 +25,8 @@ type Mount struct {
 	Options string   `json:"options"`
 	Bind    string   `json:"bind,omitempty"`  // the source of a bind mount
 	Disks   []string `json:"disks,omitempty"` // all IDs of the underlying disks
+	// Source is set instead of UUID and Disks for a share, such as "filer:/export".
+	Source string `json:"source,omitempty"`
 
 	root        string // the mounted directory of the file system
 	inFstab     bool
@@ -45,7 +47,8 @@ var stateDirs = []string{
 
 // HasOnlyState reports whether the mount holds state of the old installation, and no other data.
 func (m Mount) HasOnlyState() bool {
-	return slices.ContainsFunc(stateDirs, func(dir string) bool { return pathtree.IsWithin(m.Target, dir) })
+	isInside := func(dir string) bool { return pathtree.IsWithin(m.Target, dir) }
+	return !m.IsShare() && slices.ContainsFunc(stateDirs, isInside) // a share at /usr/local is the site's
 }
 
 // HasStateAndData reports whether the mount is a parent of a state directory, as /var is, and so
@@ -58,6 +61,9 @@ func (m Mount) HasStateAndData() bool {
 // IsData reports whether the mount holds only data, so that a new installation can reuse it.
 func (m Mount) IsData() bool { return !m.HasOnlyState() && !m.HasStateAndData() }
 
+// CanBeMounted reports whether a new installation can find the file system.
+func (m Mount) CanBeMounted() bool { return m.UUID != "" || m.IsShare() }
+
 // isTransient reports whether the mount belongs to a pod or to removable media.
 func (m Mount) isTransient() bool {
 	isPodVolume := strings.Contains(m.Target, "/pods/") && strings.Contains(m.Target, "/volume")
@@ -68,7 +74,8 @@ func (m Mount) isTransient() bool {
 }
 
 // ListDevicesWithMounts is like ListBlockDevices, but also reads the details and all mounts of each
-// device. lsblk shows only the newest mount, which often belongs to a pod.
+// device. lsblk shows only the newest mount, which often belongs to a pod. A last, nameless device
+// holds the shares.
 func ListDevicesWithMounts(ctx context.Context, m machine.Machine) ([]Device, error) {
 	devices, _, err := ListBlockDevices(ctx, m)
 	if err != nil {
@@ -82,7 +89,7 @@ func ListDevicesWithMounts(ctx context.Context, m machine.Machine) ([]Device, er
 		return nil, newRefusal("findmnt shows no mounted device; check findmnt on the node")
 	}
 	addMounts(devices, string(out.Stdout))
-	return devices, nil
+	return append(devices, parseShares(string(out.Stdout))), nil
 }
 
 // addMounts parses the output of mounts.sh, and adds the mounts and details to the devices.
@@ -99,8 +106,8 @@ func addMounts(devices []Device, listing string) {
 			mount := Mount{Target: f[1], root: f[3], UUID: f[4], Type: f[5], Options: portableOptions(f[6])}
 			mount.isSubvolume = slices.Contains(strings.Split(f[6], ","), "subvol="+mount.root)
 			byDevice[keyOf(f[2])] = append(byDevice[keyOf(f[2])], mount)
-		case f[0] == "fstab" && len(f) == 4:
-			fstab[f[1]] = f[2:]
+		case f[0] == "fstab" && len(f) >= 3:
+			fstab[f[1]] = append(f[2:], "") // the options may be missing
 		case f[0] == "subvolume" && len(f) >= 4:
 			found := subvolume{id: f[2], path: path.Join("/", strings.Join(f[3:], " "))}
 			subvolumes[keyOf(f[1])] = append(subvolumes[keyOf(f[1])], found)
@@ -164,9 +171,10 @@ func (d *Device) persistentMounts() []Mount {
 	return nil
 }
 
-// FindMountsOffRoot returns the persistent mounts on non-system disks, in an order in which they
-// can be mounted. The devices must come from ListDevicesWithMounts.
+// FindMountsOffRoot returns the NFS shares and the persistent mounts on non-system disks, in an
+// order in which they can be mounted. The devices must come from ListDevicesWithMounts.
 func FindMountsOffRoot(devices []Device) (mounts []Mount) {
+	mounts, _ = listShares(devices)
 	for _, d := range physicalDisks(devices) {
 		if d.holdsSystem() {
 			continue
@@ -185,7 +193,10 @@ func FindMountsOffRoot(devices []Device) (mounts []Mount) {
 			}
 		})
 	}
+	return sortForMounting(mounts)
+}
 
+func sortForMounting(mounts []Mount) []Mount {
 	rank := func(m Mount) int { return min(len(m.Bind), 1) } // bind mounts come after their sources
 	slices.SortFunc(mounts, func(a, b Mount) int {
 		return cmp.Or(rank(a)-rank(b), strings.Compare(a.Target, b.Target))
@@ -220,13 +231,16 @@ func Targets(mounts []Mount) (targets []string) {
 
 // scriptArgs returns the arguments of mount.sh.
 func (m Mount) scriptArgs() []string {
-	source, kind := "UUID="+m.UUID, m.Type
+	source, uuid, kind := "UUID="+m.UUID, m.UUID, m.Type
+	if m.IsShare() {
+		source, uuid = m.Source, "-"
+	}
 	if m.Bind != "" {
 		source, kind = m.Bind, "none"
 	}
 	escape := strings.NewReplacer(`\`, `\134`, " ", `\040`, "\t", `\011`).Replace
 	entry := fmt.Sprintf("%s %s %s %s 0 0", escape(source), escape(m.Target), kind, escape(m.Options))
-	return []string{m.Target, m.UUID, source, kind, m.Options, entry}
+	return []string{m.Target, uuid, source, kind, m.Options, entry}
 }
 
 // MountsNotIn returns the mounts that are missing from others, or have a different source there.
@@ -269,12 +283,15 @@ func MountSteps(m machine.Machine, mounts []Mount, dispensable []string) []lifec
 	}
 
 	targets := strings.Join(Targets(mounts), ", ")
+	if !slices.ContainsFunc(mounts, Mount.IsShare) {
+		targets += " from the kept disks"
+	}
 	return []lifecycle.Step{
 		{
 			ID:      "mounts",
 			Effect:  lifecycle.Idempotent,
 			Timeout: step.SettleTimeout,
-			Summary: "remount " + targets + " from the kept disks and add missing fstab entries",
+			Summary: "remount " + targets + " and add missing fstab entries",
 			Help: "Make the file system available, for example by installing LVM or unlocking it, " +
 				"then continue the job.",
 			Precondition: m.CheckIdentity,

@@ -71,9 +71,11 @@ type Device struct {
 	Signature string   `json:"-"` // signature that a probe found, or "unreadable"
 	Owner     []string `json:"-"` // volume group or array of a member; "-" for none, nil for unknown
 	mounts    []Mount  // set by ListDevicesWithMounts
+	shares    []Mount  // likewise
 	label     string
 	transport string // for an NVMe disk, the transport of each path, such as "pcie"
 	overlay   string // mount point of an overlay whose upper directory is on this device
+	isNonzero bool   // it has no signature, but its first MiB is not blank
 	sharesWWN bool   // another disk has the same WWN but a different serial number
 	details
 }
@@ -113,7 +115,7 @@ func parseDisks(out []byte) ([]Device, error) {
 	}
 
 	properties := map[string]map[string]string{
-		"signature": {}, "label": {}, "owner": {}, "transport": {}, "overlay": {},
+		"signature": {}, "label": {}, "owner": {}, "transport": {}, "overlay": {}, "nonzero": {},
 	}
 	for line := range bytes.Lines(out[dec.InputOffset():]) {
 		fields := strings.Fields(string(line))
@@ -134,6 +136,7 @@ func parseDisks(out []byte) ([]Device, error) {
 				missing = d.Name
 			}
 			d.Signature = signature
+			_, d.isNonzero = properties["nonzero"][d.Name]
 			d.dropUnsafeIDs()
 			d.label = properties["label"][d.Name]
 			d.transport = properties["transport"][d.Name]

@@ -19,6 +19,8 @@ type Survey struct {
 	Mirror int `json:"mirror,omitempty"`
 	// System lists the unique IDs of the system disks.
 	System []string `json:"system,omitempty"`
+	// LostShares lists the network and FUSE entries of fstab that are not carried over.
+	LostShares []LostShare `json:"lostShares,omitempty"`
 }
 
 // Content is a file system, a logical volume or a raw device that does not belong to the system.
@@ -58,6 +60,7 @@ func NewSurvey(devices []Device) (s Survey) {
 
 	s.Data = slices.Concat(s.Data, listInactiveVolumes(layers), listKeyFiles(layers, system))
 	sortAndNumber(s.Data)
+	_, s.LostShares = listShares(devices)
 	s.System = slices.DeleteFunc(allIDsOf(system), func(id string) bool { return len(findDisks(disks, id)) > 1 })
 	return s
 }

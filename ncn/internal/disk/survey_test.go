@@ -81,6 +81,9 @@ func TestSurveyJudgesAPartitionBesideTheSystem(t *testing.T) {
 		"unknown group":         {idle("LVM2_member", 1<<30), group, part},
 		"unreadable member":     {partition("sda1", "unreadable", "", volume("vg-a", "/var")), group, part},
 		"ambivalent member":     {partition("sda1", "ambivalent", "", volume("vg-a", "/var")), group, part},
+		"member, but no blkid": {
+			changed(partition("sda1", "", "", volume("vg-a", "/var")), func(d *Device) { d.isNonzero = true }), group, part,
+		},
 	}
 
 	for name, tt := range tests {

@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -22,4 +23,32 @@ func TestHealthyDiskIsReadableOnUbuntu2604(t *testing.T) {
 	listing := runScriptUnderRoot(t, root, "ncn.disks", "")
 
 	require.Contains(t, listing, "signature /dev/example gpt")
+}
+
+func TestDisksScriptFindsContentWithoutASignature(t *testing.T) {
+	tests := map[string]struct {
+		dd        string
+		isNonzero bool
+	}{
+		"blank":          {"head -c 1048576 /dev/zero", false},
+		"last byte":      {"head -c 1048575 /dev/zero; echo", true},
+		"the read fails": {"exit 1", true},
+	}
+
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			root := t.TempDir()
+			writeFilesUnderRoot(t, root, map[string]string{
+				"/bin/lsblk":    "#!/bin/sh\necho /dev/example",
+				"/bin/blockdev": "#!/bin/sh\necho 512 1048576",
+				"/bin/blkid":    "#!/bin/sh\nexit 2",
+				"/bin/gnudd":    "#!/bin/sh\n[ $2 != of=/dev/null ] || exit 0\n" + tt.dd,
+				"/proc/mounts":  "",
+			})
+
+			listing := runScriptUnderRoot(t, root, "ncn.disks", "")
+
+			require.Equal(t, tt.isNonzero, strings.Contains(listing, "nonzero /dev/example\n"))
+		})
+	}
 }

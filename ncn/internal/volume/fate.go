@@ -27,7 +27,8 @@ const remedyMove = "to keep the data, move it to another volume"
 // installation.
 func (v Volume) DescribeLoss(f Fate) (loss, remedy string) {
 	if f.ErasesAll {
-		f = Fate{ErasesAll: true, IsSaved: f.IsSaved}
+		shares := slices.DeleteFunc(slices.Clone(f.Returning), func(m disk.Mount) bool { return !m.IsShare() })
+		f = Fate{ErasesAll: true, IsSaved: f.IsSaved, Mounts: shares, Returning: shares}
 	}
 
 	if v.state == stateDevice {

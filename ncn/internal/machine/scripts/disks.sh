@@ -1,15 +1,17 @@
 # Lists the block devices as lsblk JSON, followed by one line for each property that lsblk omits or takes from udev's
 # cache:
 #   signature DEVICE TYPE     the probe's result: empty, a type, "ambivalent" if several types match, or "unreadable"
+#   nonzero DEVICE            it has no signature, but its first MiB is not blank
 #   label DEVICE LABEL        the label of its file system or LUKS container
 #   owner DEVICE NAME         the volume group or array that it belongs to; "-" for no group, omitted if unknown
 #   transport DEVICE NAME     how this node reaches an NVMe disk
 #   overlay DIRECTORY UPPER   the overlay on etcd's file system, and on containerd's in CSM 1.2 to 1.5
 # Changes nothing.
 set -eu
+dd=$(command -v gnudd) || dd=dd # iflag=direct fails in the Rust dd of Ubuntu 26.04 (uutils/coreutils, issue 12085)
+mib_of_zeros='30e14955ebf1352266dc2ff8067e68104607e750abb9d3b36582b8af909fcb58  -'
 # Reads the first and last sectors directly from the device, because blkid reports an unreadable device as blank.
 readable() {
-  dd=$(command -v gnudd) || dd=dd # iflag=direct fails in the Rust dd of Ubuntu 26.04 (uutils/coreutils, issue 12085)
   set -- "$1" $(blockdev --getss --getsize64 "$1") && [ $# -eq 3 ] &&
     "$dd" if="$1" of=/dev/null bs="$2" count=1 iflag=direct 2>/dev/null &&
     "$dd" if="$1" of=/dev/null bs="$2" count=1 iflag=direct skip=$(($3 / $2 - 1)) 2>/dev/null
@@ -28,7 +30,8 @@ for dev in $(lsblk --noheadings --list --paths --output NAME | sort -u); do
   found=$(signature "$dev")
   echo signature "$dev" $found
   case $found in
-  '' | unreadable | gpt*) ;;
+  '') [ "$("$dd" if="$dev" bs=1048576 count=1 iflag=direct 2>/dev/null | sha256sum)" = "$mib_of_zeros" ] || echo nonzero "$dev" ;;
+  unreadable | gpt*) ;;
   LVM2_member*) tell owner "$dev" $(pvs --noheadings --options vg_name,pv_in_use "$dev" 2>/dev/null && echo -) ;;
   linux_raid_member*) tell owner "$dev" $(mdadm --examine --export "$dev" 2>/dev/null | grep '^MD_NAME=') ;;
   *) tell label "$dev" $(find_tag --match-tag LABEL "$dev") ;;

@@ -79,9 +79,10 @@ same() {
   [ -n "$want" ] && [ "$got" = "$want" ] || refuse "this machine's $1 is $got, the plan's is $want"
 }
 snapshot() { # a copy of disks.sh, which a test keeps identical
+dd=$(command -v gnudd) || dd=dd # iflag=direct fails in the Rust dd of Ubuntu 26.04 (uutils/coreutils, issue 12085)
+mib_of_zeros='30e14955ebf1352266dc2ff8067e68104607e750abb9d3b36582b8af909fcb58  -'
 # Reads the first and last sectors directly from the device, because blkid reports an unreadable device as blank.
 readable() {
-  dd=$(command -v gnudd) || dd=dd # iflag=direct fails in the Rust dd of Ubuntu 26.04 (uutils/coreutils, issue 12085)
   set -- "$1" $(blockdev --getss --getsize64 "$1") && [ $# -eq 3 ] &&
     "$dd" if="$1" of=/dev/null bs="$2" count=1 iflag=direct 2>/dev/null &&
     "$dd" if="$1" of=/dev/null bs="$2" count=1 iflag=direct skip=$(($3 / $2 - 1)) 2>/dev/null
@@ -100,7 +101,8 @@ for dev in $(lsblk --noheadings --list --paths --output NAME | sort -u); do
   found=$(signature "$dev")
   echo signature "$dev" $found
   case $found in
-  '' | unreadable | gpt*) ;;
+  '') [ "$("$dd" if="$dev" bs=1048576 count=1 iflag=direct 2>/dev/null | sha256sum)" = "$mib_of_zeros" ] || echo nonzero "$dev" ;;
+  unreadable | gpt*) ;;
   LVM2_member*) tell owner "$dev" $(pvs --noheadings --options vg_name,pv_in_use "$dev" 2>/dev/null && echo -) ;;
   linux_raid_member*) tell owner "$dev" $(mdadm --examine --export "$dev" 2>/dev/null | grep '^MD_NAME=') ;;
   *) tell label "$dev" $(find_tag --match-tag LABEL "$dev") ;;
@@ -210,6 +212,8 @@ for disk in $(each disk); do
     wipefs --all "$dev" >/dev/null || fail "$dev is not erased"
   done
   sgdisk --zap-all "$disk" >/dev/null || fail "the partition table of $disk is not erased"
+  # The remains of a header would look like raw data to the next wipe.
+  "$dd" if=/dev/zero of="$disk" bs=1048576 count=1 conv=fsync 2>/dev/null || fail "the start of $disk is not erased"
   [ -z "$(wipefs --no-act "$disk")" ] || fail "$disk still has a signature"
   readable "$disk" || fail "$disk cannot be read, so that nothing shows that it is erased"
   say "erased $disk"
