@@ -93,6 +93,8 @@ type DiskLayout struct {
 	Services []string
 	// MediumMounts are the mount points of a USB stick to eject, in unmount order.
 	MediumMounts []string
+	// ImageMounts are the network and FUSE mount points that each new system adds to its fstab.
+	ImageMounts []string
 	// VolumeGroups are [path.Match] patterns for LVM volume group names.
 	VolumeGroups []string
 	Labels       []string // file system labels

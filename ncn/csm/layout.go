@@ -21,6 +21,10 @@ func layoutOf(node lifecycle.Node) ncn.Layout {
 	cephLinks := backup.AllowLinksTo("/dev", "/etc/ceph", "/var/lib/ceph")
 	layout := ncn.Layout{Disks: ncn.DiskLayout{
 		SystemMounts: []string{"/", "/run/initramfs", "/metal/recovery"},
+		ImageMounts: []string{ // s3fs (docs-csm, Troubleshoot_S3FS_Mounts.md)
+			"/var/lib/admin-tools", "/var/lib/cps-local/boot-images", "/var/opt/cray/config-data",
+			"/var/opt/cray/sdu/collection-mount",
+		},
 		VolumeGroups: []string{"metal*"},
 		Labels: []string{
 			"BOOTRAID", "SQFSRAID", "ROOTRAID", "CRAYS3CACHE", "CONRUN", "CONLIB", "K8SLET", "CRAYSDU",

@@ -1,5 +1,7 @@
 package disk
 
+import "slices"
+
 // Contents describes what is on a node's disks.
 type Contents struct {
 	Mounts []Mount `json:"mounts,omitempty"` // NFS shares, and mounts on non-system disks
@@ -16,7 +18,7 @@ func NewContents(devices []Device, pending []Mount) Contents {
 
 // NewContentsForWipe is NewContents for a node that a run wipes. No disk is mounted again, and
 // SelectForWipe refuses all foreign data that has a signature, so only the rest is surveyed.
-func NewContentsForWipe(devices []Device, pending []Mount) Contents {
+func NewContentsForWipe(devices []Device, pending []Mount, own Layout) Contents {
 	var survey Survey
 	for _, l := range listLayers(physicalDisks(devices)) {
 		if l.hasRawData() && l.disks[0].Tran != "usb" {
@@ -26,7 +28,9 @@ func NewContentsForWipe(devices []Device, pending []Mount) Contents {
 	sortAndNumber(survey.Data)
 
 	shares, lost := listShares(devices)
-	survey.LostShares = lost
+	survey.LostShares = slices.DeleteFunc(lost, func(s LostShare) bool {
+		return slices.Contains(own.ImageMounts, s.Target)
+	})
 	return Contents{Mounts: MergeMounts(pending, sortForMounting(shares)), Survey: survey, WasRead: true}
 }
 

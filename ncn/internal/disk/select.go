@@ -214,6 +214,7 @@ type Layout struct {
 	Mounts       []string
 	Services     []string
 	MediumMounts []string
+	ImageMounts  []string
 	VolumeGroups []string
 	Labels       []string
 	Arrays       []string

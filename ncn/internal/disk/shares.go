@@ -18,12 +18,6 @@ type LostShare struct {
 	Type   string `json:"type"`
 }
 
-// csmBuckets are the s3fs mounts that CSM's images create (docs-csm, Troubleshoot_S3FS_Mounts.md).
-var csmBuckets = []string{
-	"/var/lib/admin-tools", "/var/lib/cps-local/boot-images", "/var/opt/cray/config-data",
-	"/var/opt/cray/sdu/collection-mount",
-}
-
 // IsShare reports whether the mount is an NFS export, or a bind mount of a directory in one.
 func (m Mount) IsShare() bool { return m.Source != "" }
 
@@ -64,7 +58,6 @@ func listShares(devices []Device) (kept []Mount, lost []LostShare) {
 	for _, m := range all {
 		switch {
 		case m.Bind != "" && !IsOnAny(remote, m.Bind): // of a local directory
-		case m.Type == "fuse.s3fs" && slices.Contains(csmBuckets, m.Target):
 		case m.IsShare() && !IsOnAny(notKept, m.Bind):
 			kept = append(kept, m)
 		default:

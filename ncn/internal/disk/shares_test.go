@@ -61,7 +61,6 @@ func TestSharesOfFstab(t *testing.T) {
 		"hides local files":   {fstab: "h:/a ROOT/bin nfs rw", lost: "ROOT/bin"},
 
 		"noauto":       {fstab: "h:/a /n nfs noauto\n//h/s /m cifs password=secret,noauto"},
-		"s3fs of CSM":  {fstab: "sds /var/opt/cray/sdu/collection-mount fuse.s3fs _netdev,allow_other 0 0"},
 		"disks":        {fstab: "UUID=u / ext4 rw\nLABEL=a /a xfs\n/dev/sr0 /b auto ro\npool/a /c zfs\n/a /d none bind"},
 		"swap":         {fstab: "/swap.img none swap sw 0 0\nUUID=u swap swap defaults"},
 		"pseudo":       {fstab: "proc /proc proc\nnone /a tmpfs\nnodev /b hugetlbfs\nnone /c cgroup2\nbpffs /d bpf"},

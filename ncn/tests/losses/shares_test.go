@@ -62,6 +62,15 @@ func TestOtherNetworkMountsNeedConsent(t *testing.T) {
 	})
 }
 
+func TestBucketsOfCSMAreNoLoss(t *testing.T) {
+	rig.Run(t, rig.SmallestCSM(), func(t *testing.T, f *rig.Fixture) {
+		const entry = "boot-images /var/lib/cps-local/boot-images fuse.s3fs _netdev,allow_other 0 0\n"
+		rig.PutFile(t, f.Cluster, "ncn-w002", "/etc/fstab", entry)
+
+		require.NoError(t, f.Run(ncn.OpRebuild, "ncn-w002"))
+	})
+}
+
 func TestWipeNeedsConsentForANetworkMount(t *testing.T) {
 	rig.Run(t, rig.SmallestCSM(), func(t *testing.T, f *rig.Fixture) {
 		f.PrepareFor(ncn.OpWipe, "ncn-w002")
