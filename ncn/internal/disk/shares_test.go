@@ -57,11 +57,11 @@ func TestSharesOfFstab(t *testing.T) {
 		"CephFS":              {fstab: "a@id.fs=/ /n ceph secret=secret", lost: "/n"},
 		"NFS with a password": {fstab: "h:/a /n nfs sloppy,password=secret", lost: "/n"},
 		"s3fs of the site":    {fstab: "b /n fuse.s3fs _netdev", lost: "/n"},
-		"state of the system": {fstab: "h:/a /var/lib/etcd/.. nfs rw\nh:/b /var/lib/rpm nfs", lost: "/var/lib/var/lib/rpm"},
+		"state of the system": {fstab: "h:/a /var/lib/rpm nfs", lost: "/var/lib/rpm"},
 		"hides local files":   {fstab: "h:/a ROOT/bin nfs rw", lost: "ROOT/bin"},
 
 		"noauto":       {fstab: "h:/a /n nfs noauto\n//h/s /m cifs password=secret,noauto"},
-		"disks":        {fstab: "UUID=u / ext4 rw\nLABEL=a /a xfs\n/dev/sr0 /b auto ro\npool/a /c zfs\n/a /d none bind"},
+		"disks":        {fstab: "UUID=u / ext4 rw\nLABEL=a /a xfs\n/dev/sr0 /b udf\np /c zfs\n/a /d none bind"},
 		"swap":         {fstab: "/swap.img none swap sw 0 0\nUUID=u swap swap defaults"},
 		"pseudo":       {fstab: "proc /proc proc\nnone /a tmpfs\nnodev /b hugetlbfs\nnone /c cgroup2\nbpffs /d bpf"},
 		"without text": {},

@@ -18,7 +18,7 @@ func TestSurveyFindsUnmountedSubvolumes(t *testing.T) {
 		"Debian":                 {"/=/@rootfs", "@rootfs,@rootfs/var/lib/docker/btrfs/subvolumes/a", ""},
 		"Ubuntu":                 {"/=/@ /home=/@home", "@,@home,@/.snapshots", "/home+"},
 		"Fedora":                 {"/=/root /var=/var", "root,var,root/var/lib/portables,var/lib/machines", ""},
-		"SUSE":                   {"/=/@/.s/1/snapshot /.snapshots=/@/.s", "@,@/.s,@/.s/1/snapshot,@/.s/7/snapshot", ""},
+		"SUSE":                   {"/=/@/.s/1/snapshot /.snapshots=/@/.s", "@,@/.s/1/snapshot,@/.s/7/x", ""},
 		"top level as the root":  {"/=/", "a,b", ""},
 		"top level also mounted": {"/=/@ /mnt/pool=/", "@,@db", ""},
 

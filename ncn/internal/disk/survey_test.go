@@ -82,7 +82,8 @@ func TestSurveyJudgesAPartitionBesideTheSystem(t *testing.T) {
 		"unreadable member":     {partition("sda1", "unreadable", "", volume("vg-a", "/var")), group, part},
 		"ambivalent member":     {partition("sda1", "ambivalent", "", volume("vg-a", "/var")), group, part},
 		"member, but no blkid": {
-			changed(partition("sda1", "", "", volume("vg-a", "/var")), func(d *Device) { d.isNonzero = true }), group, part,
+			changed(partition("sda1", "", "", volume("vg-a", "/var")), func(d *Device) { d.isNonzero = true }),
+			group, part,
 		},
 	}
 
