@@ -52,7 +52,7 @@ type Info struct {
 // After an error there is no backup. Errors:
 //
 //   - Precondition: there are no files (but see [AllowEmpty]), a path in [RequirePaths] is missing
-//     or has no files, or the archive is refused.
+//     or has no files, the archive is refused, or there is no key (see [CheckEncryption]).
 //   - Conflict: prefix holds another backup, or an unencrypted backup although store encrypts.
 //   - Invalid: bad arguments.
 //   - The errors of write and of the store.
@@ -111,6 +111,9 @@ func (c creator) create(ctx context.Context) (Manifest, error) {
 		return existing, nil
 	}
 
+	if err := checkHasRequiredSealer(ctx, c.store); err != nil {
+		return Manifest{}, err
+	}
 	archive, err := c.storeArchive(ctx)
 	if err != nil {
 		return Manifest{}, err

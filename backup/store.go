@@ -31,7 +31,8 @@ type Store interface {
 	List(ctx context.Context, prefix string) ([]Object, error)
 	// Delete removes an object. A missing object is not an error.
 	Delete(ctx context.Context, key string) error
-	// Sealer returns the encryption of the store's archives, or nil if they are not encrypted.
+	// Sealer returns the encryption of the store's archives, or nil if they are not encrypted. A
+	// store that looks up its key may return nil until Get has been called.
 	Sealer() Sealer
 }
 
@@ -40,6 +41,9 @@ type Object struct {
 	Key      string
 	Size     int64     // bytes
 	Modified time.Time // by the store's clock
+	// InBucket is set by package s3store. No file permissions protect such an object, so package
+	// ncn refuses to put a node's secrets there unencrypted.
+	InBucket bool
 }
 
 const maxKeyLen = 1024 // bytes; the limit of S3

@@ -24,7 +24,9 @@ func (n nodeComponents) stopDatabasesAndSave(r *runbook) {
 		r.addPlanningChecks(n.files.CheckDatabasesCanBeSaved)
 		r.addNonModifyingSteps(n.stopDatabasesSteps(stepid.StopForBackup, n.machine.CheckSameBoot)...)
 	}
-	r.addNonModifyingSteps(n.backupBeforeErasing)
+	save := n.backupBeforeErasing
+	save.Precondition = step.ChainChecks(save.Precondition, r.recheckEncryption)
+	r.addNonModifyingSteps(save)
 }
 
 // finallyRestartDatabases starts the databases again if the run ends while the old system is

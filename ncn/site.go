@@ -80,7 +80,8 @@ type Site struct {
 
 	// AllowUnencryptedKeys allows backing up the API server's EncryptionConfiguration to a store
 	// without a [backup.Sealer]. Anyone who can read the store can then decrypt all secrets. By
-	// default the file is left out, which is a [Loss] when a master is rebuilt.
+	// default the file is left out, which is a [Loss] when a master is rebuilt. It also allows a
+	// rescue copy or an etcd snapshot in an unencrypted S3 store, which is refused by default.
 	AllowUnencryptedKeys bool
 
 	// BackupOptions are additional options for creating, verifying and restoring backups. With

@@ -10,6 +10,7 @@ import (
 	"github.com/ncnkit/lifecycle/backup/agecrypt"
 	"github.com/ncnkit/lifecycle/backup/dirstore"
 	"github.com/ncnkit/lifecycle/backup/s3store"
+	"github.com/ncnkit/lifecycle/internal/storekey"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -44,8 +45,8 @@ type Retain struct {
 	Within lifecycle.Duration `json:"within,omitzero"` // age, counted from the newest good backup, such as 720h
 }
 
-// Encrypt enables age encryption of new backups; see package agecrypt. The private keys are the
-// password of the credential "age", one per line. Keep a copy of them outside the cluster.
+// Encrypt replaces the store's generated key for new backups; see package agecrypt. The private
+// keys are the password of the credential "age", one per line. Keep a copy outside the cluster.
 type Encrypt struct {
 	Recipients []string `json:"recipients"` // public keys, as age-keygen prints them
 }
@@ -148,8 +149,13 @@ func (s *Site) configureBackupStore(secrets lifecycle.Credentials) {
 		s.NCN.Backups = s.S3
 	}
 
+	key := storekey.Key{Store: s.NCN.Backups, File: f.backupKeyFile, ReadSSHKey: f.SSH.newKeyReader(secrets)}
 	if e := f.Encrypt; e != nil {
-		s.NCN.Backups = agecrypt.New(s.NCN.Backups, agecrypt.Config{Recipients: e.Recipients, Identities: secrets})
+		cfg := agecrypt.Config{Recipients: e.Recipients, Identities: key.AddTo(secrets)}
+		s.NCN.Backups = agecrypt.New(key.Store, cfg)
+	} else if key.Store != nil {
+		s.backupKey = &key
+		s.NCN.Backups = key.NewStore()
 	}
 	if r := f.Retain; r != nil {
 		s.NCN.Retention = &backup.RetentionPolicy{KeepLast: r.Last, KeepWithin: time.Duration(r.Within)}

@@ -60,7 +60,8 @@ func (s *dirStore) listObjects(ctx context.Context, prefix string) ([]backup.Obj
 		if ok && strings.HasPrefix(key, prefix) {
 			objects = append(objects, o)
 		}
-		if d.IsDir() && d.Name() == tempDir {
+		mayHaveMatches := key == top || strings.HasPrefix(key, prefix)
+		if d.IsDir() && (d.Name() == tempDir || !mayHaveMatches) {
 			return fs.SkipDir
 		}
 		return nil

@@ -56,3 +56,15 @@ func TestCheckStoreFindsDamage(t *testing.T) {
 
 	requireKind(t, lifecycle.Unavailable, backup.CheckStoreRoundTrip(t.Context(), store))
 }
+
+func TestListedObjectsAreInABucket(t *testing.T) {
+	store, _ := newStoreAndServer(t, dialect{})
+	_, err := backup.InitStore(t.Context(), store)
+	require.NoError(t, err)
+
+	objects, err := store.List(t.Context(), "store-id")
+
+	require.NoError(t, err)
+	require.Len(t, objects, 1)
+	require.True(t, objects[0].InBucket)
+}

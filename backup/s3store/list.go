@@ -54,7 +54,8 @@ func (s *Store) listObjects(ctx context.Context, prefix string) ([]backup.Object
 			key, ok := s.stripKeyPrefix(decodeListedKey(o.Key, page.EncodingType))
 			if ok && strings.HasPrefix(key, prefix) {
 				objects = append(objects, backup.Object{
-					Key: key, Size: aws.ToInt64(o.Size), Modified: aws.ToTime(o.LastModified),
+					InBucket: true,
+					Key:      key, Size: aws.ToInt64(o.Size), Modified: aws.ToTime(o.LastModified),
 				})
 			}
 		}

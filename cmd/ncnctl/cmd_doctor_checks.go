@@ -76,6 +76,9 @@ func (c *doctorCmd) listServiceChecks(s *sitefile.Site, nodes []lifecycle.Node) 
 	add(s.File.Encrypt != nil, "backup key", "encrypt, secrets", func(ctx context.Context) error {
 		return checkBackupKey(ctx, n.Backups.Sealer())
 	})
+	add(n.Backups != nil && s.File.Encrypt == nil, "backup key", "ssh.key, encrypt", func(ctx context.Context) error {
+		return checkGeneratedKey(ctx, s)
+	})
 
 	add(true, "journal", "journal, journalEtcd", func(ctx context.Context) error {
 		if err := checkJournalAccount(s); err != nil {

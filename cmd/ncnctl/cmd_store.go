@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
@@ -16,11 +17,14 @@ type initStoreCmd struct{}
 func (*initStoreCmd) Help() string {
 	return "Run this once for a new site, with the backup store mounted. It writes an ID to the store. " +
 		"Jobs check that ID before they erase or restore a node, so that they notice an unmounted or wrong store.\n\n" +
-		"An existing ID is never changed. The command fails if the store is empty but the site file or the journal " +
-		"already has a store ID.\n\n" + formatExamples("init-store")
+		"Unless the site file has encrypt, it also generates the key that encrypts the backups. The key is in " +
+		"backup.key next to the site file, and the store has a copy that the site's SSH key opens. Run it again " +
+		"to add a key to an unencrypted store, or a copy for a new SSH key.\n\n" +
+		"An existing ID or key is never changed. The command fails if the store is empty but the site file or the " +
+		"journal already has a store ID.\n\n" + formatExamples("init-store")
 }
 
-// Run gives the store its ID, unless the site is known to have another store.
+// Run gives the store its ID and its key, unless the site is known to have another store.
 func (*initStoreCmd) Run(ctx context.Context, a *app, s *sitefile.Site) error {
 	if s.NCN.Backups == nil {
 		return errNoStore()
@@ -28,7 +32,7 @@ func (*initStoreCmd) Run(ctx context.Context, a *app, s *sitefile.Site) error {
 	if err := checkStoreAccount(s); err != nil {
 		return err
 	}
-	id, err := s.NCN.InitBackupStore(ctx)
+	id, err := s.InitBackupStore(ctx)
 	if err != nil {
 		return err
 	}
@@ -39,6 +43,10 @@ func (*initStoreCmd) Run(ctx context.Context, a *app, s *sitefile.Site) error {
 	if s.NCN.BackupStoreID == "" {
 		a.stderr.printParagraph(
 			"The backup store has the ID %s. Add the printed line to the site file of each controller.", id)
+	}
+	if s.File.Encrypt == nil {
+		a.stderr.printParagraph("New backups are encrypted. Only backup.key, next to the site file, or the " +
+			"site's SSH key can open them. Keep a copy of one of the two off this machine.")
 	}
 	printAdvice(a.stderr, advice.Next(a.formatNcnctlCommand("doctor")))
 	return err
@@ -86,4 +94,23 @@ func checkBackupStore(ctx context.Context, s *ncn.Site, writes bool) error {
 		return doctorWarning("a new journal would accept any store; add this to the site file: " + formatStorePin(id))
 	}
 	return nil
+}
+
+// checkGeneratedKey is the doctor's check of the key that init-store generates.
+func checkGeneratedKey(ctx context.Context, s *sitefile.Site) error {
+	if _, err := s.NCN.CheckBackupStore(ctx); err != nil {
+		return errAbsent // the check of the store reports it
+	}
+	if err := backup.CheckEncryption(ctx, s.NCN.Backups); err != nil {
+		return err
+	}
+	if s.NCN.Backups.Sealer() == nil {
+		return doctorWarning("backups are not encrypted; upgrade all controllers, then run ncnctl init-store")
+	}
+
+	err := s.CheckBackupKey(ctx)
+	if errors.Is(err, sitefile.ErrKeyCopyUntestable) {
+		return doctorWarning("backup.key is good, but " + formatCause(err, ""))
+	}
+	return err
 }

@@ -85,9 +85,9 @@ func (a *app) printJobRisks(w *console, spec ncn.Spec, details *ncn.PreviewDetai
 	}
 	printFateOfOtherFiles(w, spec, nodes)
 	savesSnapshot := slices.ContainsFunc(nodes, func(n ncn.NodePreview) bool { return n.LeavesEtcd })
-	if savesSnapshot && a.site.File.Encrypt == nil {
+	if savesSnapshot && a.site.NCN.Backups.Sealer() == nil {
 		w.printf("WARNING: the etcd snapshot contains all Secrets, and will be stored unencrypted. " +
-			"To encrypt it, set encrypt in the site file.")
+			"To encrypt it, run ncnctl init-store.")
 	}
 
 	if spec.Force != "" {

@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/backup/agecrypt"
 	"github.com/ncnkit/lifecycle/backup/dirstore"
 	"github.com/ncnkit/lifecycle/bootsrv"
 	"github.com/ncnkit/lifecycle/bootsrv/ignconf"
@@ -41,17 +42,18 @@ import (
 // These functions are only compiled. The packages that they call have their own tests.
 var _ = []any{runService, newCSMSite, newKubernetesSite, upgradeComputeNodes, serveBootFiles, serveAPI}
 
-func newCSMSite(gateway string, etcdURLs []string) *ncn.Site {
+func newCSMSite(gateway, backupRecipient string, etcdURLs []string) *ncn.Site {
 	secrets := lifecycle.NewCredentialsFile("/etc/lifecycle/credentials.json")
 	tokens := csm.NewTokens(csm.TokensConfig{Gateway: gateway, Credentials: secrets, Name: "token"})
 	cray := csm.Config{Gateway: gateway, Tokens: tokens}
+	keys := agecrypt.Config{Recipients: []string{backupRecipient}, Identities: secrets}
 
 	s := &ncn.Site{
 		Exec:    sshrun.New(sshrun.Config{KeyFile: "/root/.ssh/id_rsa", KnownHosts: "/etc/lifecycle/known_hosts"}),
 		Power:   power.Guard(ipmi.New(ipmi.Config{Credentials: secrets}), csm.NewLocks(cray)),
 		Kube:    kubeclient.NewFromConfig(kubeclient.Config{Kubeconfig: "/etc/kubernetes/admin.conf"}),
 		Etcd:    etcdv3.New(etcdv3.Config{Endpoints: etcdURLs, Credentials: secrets}), // only for control-plane nodes
-		Backups: dirstore.New(dirstore.Config{Dir: "/var/lib/lifecycle/backups"}),
+		Backups: agecrypt.New(dirstore.New(dirstore.Config{Dir: "/var/lib/lifecycle/backups"}), keys),
 		Journal: journal.NewDir("/var/lib/lifecycle/journal"),
 	}
 	csm.Configure(s, csm.NewServices(cray)) // sets Inventory, Installer and Platform

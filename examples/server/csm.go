@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/backup/agecrypt"
 	"github.com/ncnkit/lifecycle/backup/dirstore"
 	"github.com/ncnkit/lifecycle/bootsrv"
 	"github.com/ncnkit/lifecycle/bootsrv/hsmnodes"
@@ -32,10 +33,11 @@ import (
 // call sitefile.Load.
 //
 //	{"dir": "/var/lib/lifecycle", "gateway": "https://api-gw-service-nmn.local",
-//	 "etcd": ["https://ncn-m001:2379"], "slurm": "uan01", "backupStoreID": "..."}
+//	 "etcd": ["https://ncn-m001:2379"], "slurm": "uan01", "backupStoreID": "...",
+//	 "backupRecipient": "age1..."}
 type config struct {
 	// Dir holds kubeconfig, id_ed25519, known_hosts, boot/, backups/ and journal/. Its
-	// credentials.json needs the entries "token", "bmc/XNAME", "etcd-client" and "etcd-ca".
+	// credentials.json needs the entries "token", "bmc/XNAME", "age", "etcd-client" and "etcd-ca".
 	Dir     string                  `json:"dir"`
 	Gateway string                  `json:"gateway"` // URL; for a private CA, set $SSL_CERT_FILE
 	Etcd    []string                `json:"etcd"`    // client URLs
@@ -43,6 +45,8 @@ type config struct {
 	Nodes   map[string]csm.Override `json:"nodes"`   // only for addresses that are not in DNS
 
 	BackupStoreID string `json:"backupStoreID"` // from ncn.Site.InitBackupStore; call that only once
+	// BackupRecipient is the public key for the backups. The credential "age" has the private key.
+	BackupRecipient string `json:"backupRecipient"`
 }
 
 func readConfig(path string) (config, error) {
@@ -57,8 +61,8 @@ func readConfig(path string) (config, error) {
 	if err := decoder.Decode(&cfg); err != nil {
 		return config{}, fmt.Errorf("%s is not a valid JSON configuration: %w", path, err)
 	}
-	if cfg.Dir == "" || cfg.Gateway == "" || len(cfg.Etcd) == 0 || cfg.Slurm == "" {
-		return config{}, fmt.Errorf("%s is incomplete: set dir, gateway, etcd and slurm", path)
+	if cfg.Dir == "" || cfg.Gateway == "" || len(cfg.Etcd) == 0 || cfg.Slurm == "" || cfg.BackupRecipient == "" {
+		return config{}, fmt.Errorf("%s is incomplete: set dir, gateway, etcd, slurm and backupRecipient", path)
 	}
 	return cfg, nil
 }
@@ -71,13 +75,14 @@ func connectToCSM(ctx context.Context, cfg config) (clients, error) {
 	cray := csm.Config{Gateway: cfg.Gateway, Tokens: tokens, Nodes: cfg.Nodes}
 	ssh := sshrun.New(sshrun.Config{KeyFile: path("id_ed25519"), KnownHosts: path("known_hosts")})
 	allowLocked := power.AllowLocked("CSM keeps all management nodes locked") // reservations still apply
+	keys := agecrypt.Config{Recipients: []string{cfg.BackupRecipient}, Identities: secrets}
 
 	site := &ncn.Site{
 		Exec:        ssh,
 		Power:       power.Guard(ipmi.New(ipmi.Config{Credentials: secrets}), csm.NewLocks(cray), allowLocked),
 		Kube:        kubeclient.NewFromConfig(kubeclient.Config{Kubeconfig: path("kubeconfig")}),
 		Etcd:        etcdv3.New(etcdv3.Config{Endpoints: cfg.Etcd, Credentials: secrets}),
-		Backups:     dirstore.New(dirstore.Config{Dir: path("backups")}),
+		Backups:     agecrypt.New(dirstore.New(dirstore.Config{Dir: path("backups")}), keys),
 		Journal:     journal.NewDir(path("journal")),
 		Credentials: secrets,
 

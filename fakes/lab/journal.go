@@ -10,6 +10,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/storekey"
 	"github.com/ncnkit/lifecycle/journal"
 )
 
@@ -17,7 +18,7 @@ import (
 // would make the new cluster's nodes look partially rebuilt.
 func (l *Lab) moveOldState() error {
 	old := filepath.Join(l.dir, "old", time.Now().UTC().Format("20060102t150405-")+randomHex(2))
-	for _, name := range []string{journalDir, backupsDir} {
+	for _, name := range []string{journalDir, backupsDir, storekey.FileName} {
 		path := filepath.Join(l.dir, name)
 		if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) {
 			continue

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"os"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -13,6 +14,7 @@ import (
 	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/backup/dirstore"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/storekey"
 	"github.com/ncnkit/lifecycle/journal"
 )
 
@@ -117,7 +119,7 @@ func (l *Lab) start(ctx context.Context) error {
 
 	l.journal = journal.NewDir(filepath.Join(l.dir, journalDir))
 	store := dirstore.New(dirstore.Config{Dir: filepath.Join(l.dir, backupsDir)})
-	storeID, err := backup.InitStore(ctx, store)
+	storeID, err := l.initStore(ctx, store)
 	if err != nil {
 		return err
 	}
@@ -149,6 +151,19 @@ func (l *Lab) start(ctx context.Context) error {
 	}
 	l.work.Go(l.runClockLoop)
 	return nil
+}
+
+// initStore does what "ncnctl init-store" does, before there is a site file.
+func (l *Lab) initStore(ctx context.Context, store backup.Store) (id string, err error) {
+	readSSHKey := func(context.Context) (private, public []byte, err error) {
+		private, err = os.ReadFile(filepath.Join(l.dir, keyFile))
+		return private, nil, err
+	}
+	key := storekey.Key{Store: store, File: filepath.Join(l.dir, storekey.FileName), ReadSSHKey: readSSHKey}
+	if err := key.Init(ctx); err != nil {
+		return "", err
+	}
+	return backup.InitStore(ctx, store)
 }
 
 // Close stops the lab's servers and waits for them to exit. It keeps the files. Calling Close again

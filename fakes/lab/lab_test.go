@@ -301,7 +301,7 @@ func TestRestartInSameDirectory(t *testing.T) {
 	moved := readTree(t, old[0])
 	for name, text := range kept {
 		switch {
-		case strings.HasPrefix(name, "journal/"), strings.HasPrefix(name, "backups/"):
+		case strings.HasPrefix(name, "journal/"), strings.HasPrefix(name, "backups/"), name == "backup.key":
 			require.Equal(t, text, moved[name], name)
 		case name == "id_ed25519", name == "docs-csm-latest.noarch.rpm":
 			require.Equal(t, text, now[name], name)

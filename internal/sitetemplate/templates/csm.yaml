@@ -61,16 +61,14 @@ bmcs:
 #  ncn-m001: {bmc: 192.0.2.10}   # (m001)
 
 # Backups of nodes and snapshots of etcd. The certificate of RGW does not name rgw-vip.nmn, so CSM
-# itself uses HTTP. Backups contain keys, and the etcd snapshot of a master's rebuild contains all Kubernetes
-# Secrets. Neither is encrypted by default: set encrypt to protect them on the network and in the bucket.
+# itself uses HTTP. Archives are encrypted before they are sent.
 s3: {endpoint: "http://rgw-vip.nmn", plainHTTP: true, pathStyle: true, bucket: config-data}
 
 # Run ncnctl init-store once, and put its line here. No other store is then accepted.
 #backupStoreID: ID
 
-# Replace this key with your own from age-keygen.
-# The private key is secrets.age; keep a copy outside the cluster, because the backups are lost without it.
-# See docs/guides/backups.md.
+# init-store generates the key for the backups. To use your own instead, put its public key from age-keygen
+# here. The private key is secrets.age; keep a copy outside the cluster. See docs/guides/backups.md.
 #encrypt: {recipients: [age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p]}
 #retain: {last: 5, within: 720h}
 

@@ -11,7 +11,7 @@ journal: journal
 backups: backups
 #archive: {paths: {worker: [/etc/site]}}
 
-# Paths that a rebuild erases without asking, in addition to /etc and the system's programs, logs and caches.
+# Paths that a rebuild erases without asking, and without keeping them in the node's rescue copy.
 #disposable: [/opt/agent]
 
 # RBAC: deploy/clusterrole.yaml in the release archive.
@@ -56,10 +56,9 @@ installer:
 #etcd: ["https://192.0.2.11:2379"]
 #credentials: credentials.json
 
-# Rebuilding a master saves an etcd snapshot in backups. It contains all Kubernetes Secrets, and backups
-# are not encrypted by default. To encrypt them, run age-keygen and put your public key here. The private
-# key is the password of the credential "age"; keep a copy outside the cluster, because the backups are
-# lost without it. See docs/guides/backups.md.
+# init-store generates the key for the backups. To use your own instead, put its public key from age-keygen
+# here. The private key is the password of the credential "age"; keep a copy outside the cluster.
+# See docs/guides/backups.md.
 #encrypt: {recipients: [age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p]}
 
 # The limits of waits; these are the defaults.

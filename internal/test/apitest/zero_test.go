@@ -49,6 +49,7 @@ func listFunctions() []any {
 		lifecycle.WithStop, lifecycle.WithWindDown, lifecycle.Wrap, lifecycle.WrapOption,
 		backup.AcceptSealed, backup.AllowEmpty, backup.AllowLinks, backup.AllowLinksTo, backup.AllowMissing,
 		backup.ApplyRetentionPolicy, backup.AsOf, backup.CheckHeaders, backup.CheckKey, backup.CheckStoreRoundTrip,
+		backup.CheckEncryption, backup.RequireEncryption,
 		backup.Create, backup.Extract, backup.InitStore, backup.Latest, backup.List, backup.LoadManifest,
 		backup.OnlyEntries, backup.Prefix, backup.Remove, backup.RequirePaths, backup.Restore, backup.StoreID,
 		backup.Verify, backup.WithLimits,

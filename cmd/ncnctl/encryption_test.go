@@ -1,0 +1,115 @@
+package main
+
+import (
+	"bytes"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"filippo.io/age"
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/backup/dirstore"
+	"github.com/ncnkit/lifecycle/fakes/lab"
+)
+
+func labPath(l *lab.Lab, name string) string { return filepath.Join(filepath.Dir(l.SiteFile()), name) }
+
+// removeStoreKey leaves the lab with an initialized store that is not encrypted.
+func removeStoreKey(t *testing.T, l *lab.Lab) {
+	for _, name := range []string{"backup.key", "backups/backup-key", "backups/store-encrypted"} {
+		require.NoError(t, os.RemoveAll(labPath(l, name)))
+	}
+}
+
+func TestNewStoreHoldsNoReadableSecrets(t *testing.T) {
+	l := startLab(t, lab.Config{Kubeadm: true})
+	require.NoError(t, os.RemoveAll(labPath(l, "backups")))
+	require.NoError(t, os.Remove(labPath(l, "backup.key")))
+	editSiteFile(t, l, "\nbackupStoreID:", "\n#")
+	require.Regexp(t, `off\s+this\s+machine`, requireExit(t, l, exitOK, "init-store"))
+
+	requireExit(t, l, exitOK, "rebuild", "master2", "--confirm", "master2")
+
+	archives := 0
+	store := os.DirFS(labPath(l, "backups"))
+	require.NoError(t, fs.WalkDir(store, ".", func(name string, entry fs.DirEntry, err error) error {
+		if err != nil || entry.IsDir() {
+			return err
+		}
+		data, err := fs.ReadFile(store, name)
+		require.NotContains(t, string(data), "AGE-SECRET-KEY")
+		if filepath.Ext(name) == ".zst" {
+			archives++
+			require.True(t, bytes.HasPrefix(data, []byte("age-encryption.org/v1\n")), name)
+		}
+		return err
+	}))
+	require.NotZero(t, archives)
+	require.NoError(t, os.Remove(labPath(l, "backup.key")))
+	requireExit(t, l, exitOK, "backups", "etcd", "--unpack", filepath.Join(t.TempDir(), "snapshot"))
+}
+
+func TestUnencryptedBucketIsRefusedUntilInitStoreAddsAKey(t *testing.T) {
+	l := startLab(t, lab.Config{Masters: 1, Workers: 2, Secured: true})
+	removeStoreKey(t, l)
+	requireExit(t, l, exitOK, "backup", "ncn-w001")
+	require.Regexp(t, `backup key: warning\s+backups are not encrypted`, requireExit(t, l, exitOK, "doctor"))
+	require.Contains(t, requireExit(t, l, exitRefused, "rebuild", "ncn-w001", "--dry-run"), "init-store")
+	requireExit(t, l, exitRefused, "rebuild", "ncn-w001", "--confirm", "ncn-w001")
+
+	require.Contains(t, requireExit(t, l, exitOK, "init-store"), loadSite(t, l).File.BackupStoreID)
+
+	requireExit(t, l, exitOK, "backups", "ncn-w001", "--verify")
+	requireExit(t, l, exitOK, "restore", "ncn-w001", "--confirm", "ncn-w001")
+	requireExit(t, l, exitOK, "rebuild", "ncn-w001", "--dry-run")
+}
+
+func TestDoctorTestsTheCopyOfTheKey(t *testing.T) {
+	l := startLab(t, lab.Config{Masters: 1, Workers: 2})
+	require.Regexp(t, `backup key +- +good`, requireExit(t, l, exitOK, "doctor"))
+	copies, err := filepath.Glob(labPath(l, "backups/backup-key/*.age"))
+	require.NoError(t, err)
+
+	require.NoError(t, os.Truncate(copies[0], 10))
+
+	require.Contains(t, requireExit(t, l, exitFailed, "doctor"), "damaged")
+}
+
+func TestSiteWithoutAnSSHKeyFileNeedsItsOwnKey(t *testing.T) {
+	const site = "{cluster: c, inventory: kubernetes, kubeconfig: k, journal: j, backups: b, credentials: c.json, " +
+		"ssh: {config: config, knownHosts: kh}"
+	dir := t.TempDir()
+	store := dirstore.New(dirstore.Config{Dir: filepath.Join(dir, "b")})
+	writeFileIn(t, dir, "site.yaml", site+"}")
+
+	_, err := loadSiteIn(t, dir).InitBackupStore(t.Context())
+
+	require.ErrorContains(t, err, "encrypt.recipients")
+	require.NoDirExists(t, filepath.Join(dir, "b"))
+
+	own, err := age.GenerateX25519Identity()
+	require.NoError(t, err)
+	writeFileIn(t, dir, "site.yaml", site+", encrypt: {recipients: ["+own.Recipient().String()+"]}}")
+
+	_, err = loadSiteIn(t, dir).InitBackupStore(t.Context())
+
+	require.NoError(t, err)
+	require.NoFileExists(t, filepath.Join(dir, "backup.key"))
+	require.ErrorIs(t, backup.CheckEncryption(t.Context(), store), lifecycle.Precondition, "others need a key too")
+}
+
+func TestMoveCarriesTheBackupKey(t *testing.T) {
+	l := startLab(t, lab.Config{Masters: 3, Workers: 2})
+	key, err := os.ReadFile(labPath(l, "backup.key"))
+	require.NoError(t, err)
+
+	requireExit(t, l, exitOK, "move", "ncn-m002", "--dir", "/var/lib/moved")
+
+	moved, err := l.Cluster().Machine("ncn-m002").ReadFile("/var/lib/moved/backup.key")
+	require.NoError(t, err)
+	require.Equal(t, key, moved)
+}
