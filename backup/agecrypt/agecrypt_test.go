@@ -206,7 +206,7 @@ func TestOpenErrors(t *testing.T) {
 		"another identity": {
 			keys: withIdentities(other),
 			kind: lifecycle.Precondition,
-			text: "none of the 1 identities",
+			text: "no identity in the credential",
 		},
 		"password instead of an identity": {
 			keys: withIdentities("hunter2"),

@@ -38,9 +38,9 @@ func (s *sealer) newDecryptingReader(ctx context.Context, r io.Reader, sealing b
 
 	plain, err := age.Decrypt(r, identities...)
 	if errors.As(err, new(*age.NoIdentityMatchError)) {
-		return nil, lifecycle.Precondition.Errorf("none of the %d identities in the credential %q decrypts the "+
+		return nil, lifecycle.Precondition.Errorf("no identity in the credential %q decrypts the "+
 			"archive, which is encrypted for %s: add a matching private key",
-			len(identities), credentialName, strings.Join(sealing.Recipients, ", "))
+			credentialName, strings.Join(sealing.Recipients, ", "))
 	}
 	if err != nil {
 		return nil, lifecycle.Precondition.Errorf("the archive is not encrypted as the manifest says: %w", err)
