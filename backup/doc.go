@@ -36,6 +36,6 @@
 // # Stores
 //
 // Archives contain secrets: keep the store private, or encrypt them with package agecrypt.
-// [RequireEncryption] makes that binding for all programs. Package dirstore stores backups in a
-// local directory, package s3store in S3. Package backuptest tests implementations of Store.
+// [RequireEncryption] makes a store reject unencrypted archives. Package dirstore stores backups in
+// a local directory, package s3store in S3. Package backuptest tests implementations of Store.
 package backup

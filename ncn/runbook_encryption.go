@@ -8,8 +8,9 @@ import (
 	"github.com/ncnkit/lifecycle/backup"
 )
 
-// recheckEncryption guards the rescue copy of a resumed run, which another program has planned. It
-// leaves a run that replaces a failed one to planning, which knows how far that one got.
+// recheckEncryption repeats the check before the rescue copy, because a program without a key may
+// have resumed the run. It skips a run that replaces a failed one, because only planning knows
+// whether the failed run had begun erasing.
 func (p *procedure) recheckEncryption(ctx context.Context) error {
 	if p.facts.Rescue == nil || p.facts.ReplacesRun != "" || p.facts.isErasedAlready() {
 		return nil
@@ -17,8 +18,8 @@ func (p *procedure) recheckEncryption(ctx context.Context) error {
 	return p.site.checkMayStoreSecrets(ctx)
 }
 
-// checkMayStoreSecrets refuses an unencrypted S3 store. It asks a listing, because a wrapper would
-// hide the store's type.
+// checkMayStoreSecrets refuses an unencrypted S3 store. It detects S3 from a listed object, because
+// a wrapper would hide the store's type.
 func (s *Site) checkMayStoreSecrets(ctx context.Context) error {
 	if s.Backups.Sealer() != nil || s.AllowUnencryptedKeys {
 		return nil

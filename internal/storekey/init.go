@@ -16,8 +16,8 @@ import (
 	"github.com/ncnkit/lifecycle/internal/atomicfile"
 )
 
-// Init gives the store a key unless it has one, and a copy for the site's SSH key, and then forbids
-// unencrypted archives. It replaces nothing, so it can be repeated, and run by several programs.
+// Init ensures that the store has a key and a copy of it for the site's SSH key, and then forbids
+// unencrypted archives. It overwrites nothing, so it is safe to repeat or to run concurrently.
 func (k Key) Init(ctx context.Context) error {
 	login, err := k.loadSSHKey(ctx)
 	if errors.Is(err, ErrUntestable) {
@@ -78,7 +78,7 @@ func (k Key) create(ctx context.Context, login sshKey) error {
 		return err
 	}
 
-	// Another program was first. A key that this call has generated has encrypted nothing.
+	// Another program won the race. A key that we just generated is unused, so it can be deleted.
 	theirs, err := k.readRecipient(ctx)
 	if err != nil || theirs == ours {
 		return err

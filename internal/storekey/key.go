@@ -1,9 +1,9 @@
 // Package storekey manages the age key that "ncnctl init-store" generates for a backup store.
 //
-// The private key is in a file on the controller. Because that machine may be lost, the store has a
-// copy for each SSH key of the site, which only that SSH key decrypts. Its holder can already read
-// the same files on the nodes. The store also has the public key, which decides what the store's
-// key is.
+// The private key is in a file on the controller. Because that machine may be lost, the store holds
+// a copy encrypted for each of the site's SSH keys. This exposes nothing new, because the holder of
+// an SSH key can already read the same files on the nodes. The public key in the store is
+// authoritative: a private key is used only if it matches.
 package storekey
 
 import (
@@ -30,7 +30,7 @@ const FileName = "backup.key"
 
 const recipientObject = "backup-key/recipient"
 
-// ErrUntestable means that this program cannot decrypt any copy with the SSH key, even a good one.
+// ErrUntestable means that the SSH key is unusable for decryption, so the copy cannot be tested.
 const ErrUntestable = lifecycle.Sentinel("the SSH key cannot open a copy of the key")
 
 // Key locates the key of a store, which need not have one yet.

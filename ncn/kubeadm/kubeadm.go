@@ -51,7 +51,7 @@ func (c Config) validate() error {
 // The control plane gets its flags from the kubeadm-config ConfigMap. If the master is reachable
 // and in service, its manifests are compared with a kubeadm dry run, and every flag, variable,
 // mount, container, image or resource setting that would be dropped or changed is an [ncn.Loss],
-// except for an image that only awaits a kubeadm upgrade. Other edits to the manifests are lost.
+// unless kubeadm upgrade would make the same image change. Other edits to the manifests are lost.
 //
 // # Interruptions
 //

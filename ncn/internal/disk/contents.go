@@ -16,8 +16,8 @@ func NewContents(devices []Device, pending []Mount) Contents {
 	return Contents{Mounts: MergeMounts(pending, FindMountsOffRoot(devices)), Survey: NewSurvey(devices), WasRead: true}
 }
 
-// NewContentsForWipe is NewContents for a node that a run wipes. No disk is mounted again, and
-// SelectForWipe refuses all foreign data that has a signature, so only the rest is surveyed.
+// NewContentsForWipe is NewContents for a node that a run wipes. It lists only shares and raw data,
+// because no disk is remounted, and SelectForWipe already refuses foreign data with a signature.
 func NewContentsForWipe(devices []Device, pending []Mount, own Layout) Contents {
 	var survey Survey
 	for _, l := range listLayers(physicalDisks(devices)) {

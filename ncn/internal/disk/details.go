@@ -121,8 +121,8 @@ func (l detailListing) hasAllVolumesOf(group string, isActive bool) bool {
 	return err == nil && len(l.volumes[group]) >= count
 }
 
-// isLVMMember also recognizes a member whose probe has failed, by its active volumes. It may hide
-// inactive ones.
+// isLVMMember reports whether the device is an LVM physical volume. If the probe failed, active
+// logical volumes on the device identify it, and it may hold inactive ones too.
 func (d *Device) isLVMMember() bool {
 	carriesVolumes := slices.ContainsFunc(d.Children, func(child Device) bool { return child.Type == "lvm" })
 	isUnprobed := d.Signature == "unreadable" || d.Signature == "ambivalent" || d.isNonzero

@@ -12,8 +12,8 @@ type subvolume struct {
 	path string // from the top of the file system; "/" if the subvolumes could not be listed
 }
 
-// listUnmountedSubvolumes returns the subvolumes that no mount leads to, so that no scan sees their
-// files. Those nested in another one, as Docker's are, share its fate.
+// listUnmountedSubvolumes returns the subvolumes that are not visible under any mount, and which
+// the scan therefore misses. Nested subvolumes, such as Docker's, count as part of their parent.
 func (l *layer) listUnmountedSubvolumes(mounts []Mount) (data []Content) {
 	unmounted := slices.DeleteFunc(slices.Clone(l.subvolumes), func(s subvolume) bool {
 		return slices.ContainsFunc(mounts, func(m Mount) bool {

@@ -15,8 +15,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/unsaved"
 )
 
-// A rescue copy has the files that are erased without consent, and that somebody may have written:
-// see package unsaved. It is a partial backup under another name than the node's, so no plan
+// A rescue copy holds the unpackaged files that a rebuild erases without asking: see package
+// unsaved. It is stored as a partial backup of NODE.rescue rather than NODE, so that no plan
 // restores it and no retention policy removes it.
 
 // RescueSuffix turns a node's name into the name under which the store lists its rescue copies.

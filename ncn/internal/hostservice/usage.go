@@ -10,8 +10,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 )
 
-// Usage is how a running database shows that it uses its directory. A greater value is stronger
-// evidence: dockerd has a file open in its directory of volumes even if no container is running.
+// Usage is the evidence that a running database uses its directory. Greater values are stronger. An
+// open file is weak evidence, because dockerd keeps one open even if no container is running.
 type Usage int
 
 // The values of Usage. Backups and journals store them.

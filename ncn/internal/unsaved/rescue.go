@@ -19,8 +19,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 )
 
-// This file selects the files of a rescue copy: those that are erased without consent, and that
-// somebody may have written.
+// This file selects the files of a rescue copy: unpackaged files that are erased without asking.
 
 // The limits of one location in a rescue copy.
 const (
