@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/ncnkit/lifecycle/backup"
@@ -13,10 +14,17 @@ import (
 // printFateOfOtherFiles says what becomes of the files on erased disks that are not restored.
 func printFateOfOtherFiles(w *console, spec ncn.Spec, nodes []ncn.NodePreview) {
 	uncopied := slices.DeleteFunc(slices.Clone(nodes), func(n ncn.NodePreview) bool { return n.TakesRescueCopy })
+	var erased []string
+	for _, n := range uncopied {
+		if spec.Op.Erases() && !n.UpToDate {
+			erased = append(erased, n.Node)
+		}
+	}
+
 	if len(uncopied) < len(nodes) {
 		w.printf("A rescue copy will keep /etc and other unpackaged files. It is not restored.")
-	}
-	if spec.Op.Erases() && slices.ContainsFunc(uncopied, func(n ncn.NodePreview) bool { return !n.UpToDate }) {
+		w.printField("Nodes without a new rescue copy", strings.Join(erased, ", "))
+	} else if len(erased) > 0 {
 		w.printf("Files on erased disks are lost unless backed up, including /etc and /var/log.")
 	}
 	if slices.ContainsFunc(uncopied, func(n ncn.NodePreview) bool { return n.DisksNotScanned }) {

@@ -76,8 +76,8 @@ s3: {endpoint: "http://rgw-vip.nmn", plainHTTP: true, pathStyle: true, bucket: c
 #archive:
 #  paths: {master: [/root/bin], worker: [/etc/motd]}
 
-# By default, a rebuild erases the root file system without scanning it. With this key, it asks about files
-# that are not backed up, except in these paths, /etc and the system's programs, logs and caches.
+# By default, a rebuild keeps the files that are not backed up in a rescue copy. With this key, it asks about
+# those outside the system's own paths instead, and erases the listed paths without a copy.
 #disposable: [/opt/agent]
 
 # Nodes that all jobs together may take out, and the wait for a turn; these are the defaults.

@@ -6,7 +6,7 @@
 # Confirmations ask for this name.
 cluster: $CLUSTER
 
-# Records of all jobs, and the files that a new system gets back. Backups are not encrypted: see encrypt.
+# Records of all jobs, and the files that a new system gets back.
 journal: journal
 backups: backups
 #archive: {paths: {worker: [/etc/site]}}

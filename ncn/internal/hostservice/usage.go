@@ -91,7 +91,7 @@ func CheckUsage(ctx context.Context, m machine.Machine, db Database) error {
 	if found[0].usageIn(uses) < db.Usage {
 		return lifecycle.Precondition.Errorf(
 			"%s is running, but no longer uses its data in %s; restore its settings or its container "+
-				"(the old /etc is in the backup %s.rescue)", db.Unit, db.Dir, m.Node.Name)
+				"(look for them in the node's rescue copy)", db.Unit, db.Dir)
 	}
 	return nil
 }

@@ -55,16 +55,17 @@ func Escape(name string) string {
 }
 
 // patterns returns everything that the scan skips.
-func (s Scope) patterns() []string { return s.listPatterns(true) }
+func (s Scope) patterns() []string { return s.listPatterns(false) }
 
 // rescuePatterns returns everything that a rescue copy skips.
-func (s Scope) rescuePatterns() []string { return s.listPatterns(false) }
+func (s Scope) rescuePatterns() []string { return s.listPatterns(true) }
 
-func (s Scope) listPatterns(withRescued bool) []string {
+func (s Scope) listPatterns(isForRescue bool) []string {
 	var all []string
 	for line := range strings.Lines(defaultDisposable) {
 		line, isRescued := strings.CutPrefix(line, "+")
-		if !strings.HasPrefix(line, "#") && (withRescued || !isRescued) {
+		isCopied := isForRescue && isRescued
+		if !strings.HasPrefix(line, "#") && !isCopied {
 			all = append(all, strings.Fields(line)...)
 		}
 	}
