@@ -21,7 +21,9 @@ func layoutOf(node lifecycle.Node) ncn.Layout {
 	cephLinks := backup.AllowLinksTo("/dev", "/etc/ceph", "/var/lib/ceph")
 	layout := ncn.Layout{Disks: ncn.DiskLayout{
 		SystemMounts: []string{"/", "/run/initramfs", "/metal/recovery"},
-		ImageMounts: []string{ // s3fs (docs-csm, Troubleshoot_S3FS_Mounts.md)
+		ImageMounts: []string{
+			"/etc/cray/upgrade/csm", // CephFS (node-images, configure-csm-share)
+			// s3fs (docs-csm, Troubleshoot_S3FS_Mounts.md)
 			"/var/lib/admin-tools", "/var/lib/cps-local/boot-images", "/var/opt/cray/config-data",
 			"/var/opt/cray/sdu/collection-mount",
 		},

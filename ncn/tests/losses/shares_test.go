@@ -71,6 +71,17 @@ func TestBucketsOfCSMAreNoLoss(t *testing.T) {
 	})
 }
 
+func TestCephFSShareOfCSMIsNoLoss(t *testing.T) {
+	for _, node := range []string{"ncn-m002", "ncn-w002"} {
+		rig.Subtest(t, node, rig.CSM(fakes.CSM16), func(t *testing.T, f *rig.Fixture) {
+			// The first boot adds this entry (node-images, configure-csm-share).
+			rig.PutFile(t, f.Cluster, node, "/etc/fstab", "admin-tools@.admin-tools=/ /etc/cray/upgrade/csm ceph\n")
+
+			require.NoError(t, f.Run(ncn.OpRebuild, node))
+		})
+	}
+}
+
 func TestWipeNeedsConsentForANetworkMount(t *testing.T) {
 	rig.Run(t, rig.SmallestCSM(), func(t *testing.T, f *rig.Fixture) {
 		f.PrepareFor(ncn.OpWipe, "ncn-w002")
