@@ -148,3 +148,35 @@ func TestRescueScriptReportsOnlyUnreadableFiles(t *testing.T) {
 
 	require.Regexp(t, "^unreadable tar: .*Not a directory\n$", stderr)
 }
+
+// find examines a mount point even if it skips it. That fails for a user's FUSE mount, and for one
+// whose program has died (findutils 4.9).
+func TestInaccessibleMountIsNoGap(t *testing.T) {
+	const mounts = `ann@host: /home/ann/my\040[nas] fuse.sshfs rw,user_id=1000 0 0
+s3fs /var/lib/cps-local/boot-images fuse.s3fs rw 0 0
+/dev/sda2 /var/log xfs rw 0 0
+`
+	tests := map[string]struct {
+		stderr     string
+		isComplete bool
+	}{
+		"a user's mount":  {"find: '/home/ann/my [nas]': Permission denied", true},
+		"disconnected":    {"find: '/var/lib/cps-local/boot-images': Transport endpoint is not connected", true},
+		"above a mount":   {"find: '/var/lib/cps-local': Input/output error", false},
+		"a similar name":  {"find: '/var/lib/cps-local/boot-images2': Input/output error", false},
+		"a system volume": {"find: '/var/log': Input/output error", false},
+	}
+
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			bin := t.TempDir()
+			script := "#!/bin/sh\ncat >&2 <<EOF\n" + tt.stderr + "\nEOF\nexit 1"
+			require.NoError(t, os.WriteFile(bin+"/find", []byte(script), 0o700))
+			t.Setenv("PATH", bin+":"+os.Getenv("PATH"))
+			root := newLocalRoot(t, mounts)
+
+			require.Equal(t, tt.isComplete, listRescueFiles(t, root).Gap == "", "rescue copy")
+			require.Equal(t, tt.isComplete, scan(t, root, unsaved.Scope{}).Complete, "scan")
+		})
+	}
+}

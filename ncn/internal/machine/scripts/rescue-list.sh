@@ -10,12 +10,13 @@ export LC_ALL=C
 
 # Other file systems are not erased, hold a cache, or are a loss of their own. -xdev would also skip the system's btrfs
 # subvolumes. The many mounts of pods are left out, because their parents are skipped and each pattern slows find down.
-others=$(awk '
+mounts=$(awk '
   $2 == "/" || $2 == "/etc" || $2 ~ "^/(run|var/lib/kubelet)/" { next }
   { is_local = $3 == "zfs" || ($1 ~ "^/dev/" && $1 !~ "^/dev/((loop|nbd|rbd|sr|zram)[0-9]|fuse$)") }
   !is_local || $2 !~ "^/(boot|home|opt|root|srv|var|var/(lib|mail|spool)|(etc|usr|var/log)(/.*)?)$" { print $2 }
 ' /proc/self/mounts)
-others=$(printf '%s\n' "$others" | sed 's/\\040/ /g; s/[][*?\\]/\\&/g')
+mounts=$(printf '%s\n' "$mounts" | sed 's/\\040/ /g')
+others=$(printf '%s\n' "$mounts" | sed 's/[][*?\\]/\\&/g')
 
 merged=
 [ ! -L /bin ] || merged=/usr # a package may then name /bin/sh for /usr/bin/sh
@@ -38,7 +39,9 @@ IFS= read -r count
     status=0
     errors=$(find / -ignore_readdir_race '(' "$@" ')' -prune -o '(' -type f -o -type l -o -type d ')' \
       -printf '%y %s %Ts %Cs %p\0' 2>&1 >&3) || status=$?
-    error=$(printf '%s\n' "$errors" | grep -v "^find: '.*': No such file or directory\$" | head -n 1)
+    # find also examines the mount points that it skips, which fails for a user's or a disconnected FUSE mount.
+    error=$(printf '%s\n' "$mounts" "$errors" | awk -F "'" '/^\// { skipped[$0] = 1; next }
+      NF && !(NF == 3 && $2 in skipped) && !/^find: \047.*\047: No such file or directory$/ && !count++')
     if [ -z "$error" ] && { [ "$status" = 0 ] || [ -n "$errors" ]; } && [ "$status" -le 1 ]; then
       printf 'complete\0'
     else

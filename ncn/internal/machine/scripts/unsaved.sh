@@ -9,15 +9,18 @@ export LC_ALL=C
 
 # Network and virtual file systems are not erased. Loop devices and overlays store their data in files that we do see.
 # The many mounts of pods are left out, because their parents are skipped anyway and each pattern slows find down.
-diskless=$(awk '
+mounts=$(awk '
   $2 == "/" || $2 ~ "^/(run|var/lib/kubelet)/" { next }
   $1 !~ "^/dev/" || $1 ~ "^/dev/((loop|nbd|rbd|sr|zram)[0-9]|fuse$)" { print $2 }' /proc/self/mounts)
-diskless=$(printf '%s\n' "$diskless" | sed 's/\\040/ /g; s/[][*?\\]/\\&/g')
+mounts=$(printf '%s\n' "$mounts" | sed 's/\\040/ /g')
+diskless=$(printf '%s\n' "$mounts" | sed 's/[][*?\\]/\\&/g')
 
-# only_vanished STATUS STDERR succeeds if find failed only because paths were deleted while it ran. Despite
-# -ignore_readdir_race, find reports a directory that is gone when it tries to open it.
-only_vanished() {
-  [ "$1" = 1 ] && printf '%s\n' "$2" | awk "!/^find: '.*': No such file or directory\$/ { exit 1 }"
+# is_harmless STATUS STDERR succeeds if find failed only on paths that were deleted or are skipped. Despite
+# -ignore_readdir_race, find reports a directory that is gone when it tries to open it. It also examines the mount
+# points that it skips, which fails for a user's or a disconnected FUSE mount.
+is_harmless() {
+  [ "$1" = 1 ] && printf '%s\n' "$mounts" "$2" | awk -F "'" '/^\// { skipped[$0] = 1; next }
+    !(NF == 3 && $2 in skipped) && !/^find: \047.*\047: No such file or directory$/ { exit 1 }'
 }
 
 IFS= read -r count
@@ -30,7 +33,7 @@ IFS= read -r count
     set -- "$@" -o -path "$pattern" ! -path "$deeper"
   done
   if errors=$(find / -ignore_readdir_race '(' "$@" ')' -prune -o -type f -size +0 -printf '%s %p\0' 2>&1 >&3) ||
-    only_vanished "$?" "$errors"; then
+    is_harmless "$?" "$errors"; then
     printf 'complete\0'
   fi
 } 3>&1 | tr '\0\1-\37' '\n[?*]' | awk '
