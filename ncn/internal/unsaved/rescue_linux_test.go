@@ -180,3 +180,15 @@ s3fs /var/lib/cps-local/boot-images fuse.s3fs rw 0 0
 		})
 	}
 }
+
+func TestRescueCopyHasTheSettingsBesideKubeconfigs(t *testing.T) {
+	root := newLocalRoot(t, "")
+	for _, name := range []string{
+		"admin", "super-admin", "tenant-admin", "kubelet", "bootstrap-kubelet", "controller-manager", "scheduler",
+		"cloud", "vsphere", // No join writes these.
+	} {
+		root.write(t, "/etc/kubernetes/"+name+".conf", "x")
+	}
+
+	require.Equal(t, []string{"/etc/kubernetes/cloud.conf", "/etc/kubernetes/vsphere.conf"}, selectFiles(t, root))
+}
