@@ -192,3 +192,16 @@ func TestRescueCopyHasTheSettingsBesideKubeconfigs(t *testing.T) {
 
 	require.Equal(t, []string{"/etc/kubernetes/cloud.conf", "/etc/kubernetes/vsphere.conf"}, selectFiles(t, root))
 }
+
+func TestRescueCopyOmitsTheCredentialsOfCSMAndNetworkPlugins(t *testing.T) {
+	root := newLocalRoot(t, "")
+	for _, name := range []string{
+		"/root/.ims.s3fs", "/root/.sds.s3fs", "/root/.admin-tools.s3fs", "/root/.config-data.s3fs",
+		"/root/.iscsi-sbps.s3fs", "/etc/cni/net.d/calico-kubeconfig", "/etc/cni/net.d/multus.d/multus.kubeconfig",
+		"/etc/cni/net.d/10-site.conflist", "/root/.site.s3fs",
+	} {
+		root.write(t, name, "x")
+	}
+
+	require.Equal(t, []string{"/etc/cni/net.d/10-site.conflist", "/root/.site.s3fs"}, selectFiles(t, root))
+}
