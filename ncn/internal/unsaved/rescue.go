@@ -169,13 +169,19 @@ func (l Listing) Select() (paths []string, omittedLogs int) {
 	return paths, omittedLogs
 }
 
-// FindEdited returns a file that has changed within the period, or "". It ignores /var, where
-// programs write all the time.
+// FindEdited returns a file that has changed within the period, or "". It ignores the parts of
+// /var where programs write all the time.
 func (l Listing) FindEdited(period time.Duration) string {
 	for _, e := range l.entries {
-		if e.isFile && e.age < period.Truncate(time.Second) && !pathtree.IsWithin(e.path, "/var") {
+		if e.isFile && e.age < period.Truncate(time.Second) && !isWrittenByPrograms(e.path) {
 			return e.path
 		}
 	}
 	return ""
+}
+
+func isWrittenByPrograms(name string) bool {
+	isInside := func(dir string) bool { return pathtree.IsWithin(name, dir) }
+	busyDirs := []string{"/var/lib", logDir, "/var/mail", "/var/spool"}
+	return slices.ContainsFunc(busyDirs, isInside) && !isInside("/var/spool/cron")
 }

@@ -38,11 +38,21 @@ complete
 	require.Equal(t, 1, omitted)
 }
 
-func TestOnlyRecentFilesOutsideVarCountAsEdited(t *testing.T) {
+func TestOnlyRecentFilesCountAsEdited(t *testing.T) {
 	listing := parseListing("now 1000\nd 0 990 990 /etc\nf 1 990 990 /var/lib/a\nf 1 1 900 /etc/moved in\ncomplete\n")
 
 	require.Empty(t, listing.FindEdited(100*time.Second))
 	require.Equal(t, "/etc/moved in", listing.FindEdited(101*time.Second))
+}
+
+func TestCrontabsAndWebPagesCountAsEdited(t *testing.T) {
+	for _, name := range []string{"/var/spool/cron/tabs/root", "/var/www/index.html"} {
+		t.Run(name, func(t *testing.T) {
+			listing := parseListing("now 1000\nf 1 990 990 /var/spool/postfix/a\nf 1 990 990 " + name + "\ncomplete\n")
+
+			require.Equal(t, name, listing.FindEdited(time.Minute))
+		})
+	}
 }
 
 func TestListingThatMayMissFilesHasAGap(t *testing.T) {
