@@ -6,11 +6,13 @@ import (
 	"fmt"
 	"io"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/internal/printable"
+	"github.com/ncnkit/lifecycle/internal/runenv"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/ncn/internal/unsaved"
 )
@@ -24,6 +26,9 @@ const RescueSuffix = ".rescue"
 
 // UnknownFilesLoss is the loss that an operator accepts to set Backup.RescueMayHaveGaps.
 const UnknownFilesLoss = "data:unknown"
+
+// freshRescueKey is in a run's cache if the run has not been interrupted since it copied the files.
+type freshRescueKey struct{}
 
 // rescueCopy returns the client for the rescue copy that accompanies the new backup.
 func (b Backup) rescueCopy() Backup {
@@ -50,6 +55,10 @@ func (b Backup) createRescueCopy(ctx context.Context) error {
 		}
 		if err := b.checkGapIsAccepted(listing.Gap); err != nil {
 			return nil, err
+		}
+
+		if cache, inRun := ctx.Value(runenv.CacheKey{}).(*sync.Map); inRun {
+			cache.Store(freshRescueKey{}, true)
 		}
 
 		var paths []string
@@ -107,11 +116,16 @@ func (b Backup) verifyRescueCopy(ctx context.Context) error {
 }
 
 // checkRescueCopyCurrent returns an error if somebody has edited a file since it was copied. That
-// is likely only if the run was interrupted, possibly for days.
+// is likely only if the run was interrupted after the copy, possibly for days.
 func (b Backup) checkRescueCopyCurrent(ctx context.Context) error {
 	execution, _ := lifecycle.ExecutionFrom(ctx)
 	if b.Rescue == nil || !execution.Resumed {
 		return nil
+	}
+	if cache, inRun := ctx.Value(runenv.CacheKey{}).(*sync.Map); inRun {
+		if _, isFresh := cache.Load(freshRescueKey{}); isFresh {
+			return nil
+		}
 	}
 
 	m, err := b.ReadBack(ctx, b.rescueCopy().Prefix)

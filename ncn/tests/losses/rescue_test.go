@@ -268,6 +268,26 @@ func TestFileThatIsEditedWhileTheJobIsInterruptedIsRescued(t *testing.T) {
 	})
 }
 
+// busyLog makes the node list a file that a program writes to all the time.
+type busyLog struct{ lifecycle.Runner }
+
+func (l busyLog) Run(ctx context.Context, n lifecycle.Node, c lifecycle.Command) (lifecycle.Result, error) {
+	if c.Name == "ncn.rescue-list" {
+		time.Sleep(5 * time.Second)
+		fmt.Fprintln(c.Stdout, "f 1", time.Now().Unix(), time.Now().Unix(), "/opt/agent/agent.log")
+	}
+	return l.Runner.Run(ctx, n, c)
+}
+
+func TestBusyFileDoesNotStopAJobThatWasInterruptedBeforeTheCopy(t *testing.T) {
+	rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
+		n.Site.Exec = busyLog{n.Site.Exec}
+		id := n.KillJobAfter("drain", rig.RebuildSpec(n.Name))
+
+		require.NoError(t, n.Jobs().Execute(t.Context(), id))
+	})
+}
+
 func TestRetentionKeepsEveryRescueCopy(t *testing.T) {
 	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		keep := backup.RetentionPolicy{KeepLast: 1}
