@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -46,10 +47,16 @@ func (a *app) printRescueCopies(ctx context.Context, s job.Status) {
 		}
 		name := h.Name + ncn.RescueSuffix
 		copies, _ := backup.List(ctx, a.site.NCN.Backups, name) // the job's result matters more
-		for _, c := range slices.Backward(copies) {
-			if !c.Time.Before(s.Began.Truncate(time.Second)) {
-				commands = append(commands, a.formatNcnctlCommand("backups", name, "--from", c.Prefix, "--unpack", name))
+		copies = slices.DeleteFunc(copies, func(c backup.Summary) bool {
+			return c.Time.Before(s.Began.Truncate(time.Second))
+		})
+		slices.Reverse(copies)
+		for i, c := range copies {
+			dir := name
+			if i > 0 { // --unpack needs an empty directory
+				dir += "." + strconv.Itoa(i+1)
 			}
+			commands = append(commands, a.formatNcnctlCommand("backups", name, "--from", c.Prefix, "--unpack", dir))
 		}
 	}
 

@@ -29,3 +29,14 @@ func TestPrintedCommandUnpacksTheRescueCopyOfItsJob(t *testing.T) {
 		require.Equal(o.t, "key", string(text))
 	})
 }
+
+func TestEachRescueCopyOfAJobIsUnpackedIntoItsOwnDirectory(t *testing.T) {
+	onKubeadmCluster(t, withoutBMCs, func(o operator) {
+		o.failJobAt("worker1", "arm", "rebuild worker1")
+
+		stdout, _ := o.expect(exitOK, "continue worker1 --confirm worker1")
+
+		dirs := regexp.MustCompile(`--unpack \S+`).FindAllString(stdout, -1)
+		require.Equal(o.t, []string{"--unpack worker1.rescue", "--unpack worker1.rescue.2"}, dirs)
+	})
+}
