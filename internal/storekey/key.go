@@ -75,7 +75,8 @@ func (k Key) load(ctx context.Context) (*age.X25519Identity, error) {
 	key, err = k.openCopy(ctx, recipient)
 	if errors.Is(err, ErrUntestable) || errors.Is(err, lifecycle.Precondition) {
 		return nil, lifecycle.NotFound.Errorf("this controller does not have the key of the backup store (%s; %s); "+
-			"copy %s from another controller", fileErr.Error(), err.Error(), FileName)
+			"copy %s from another controller, or, if it is lost, set encrypt.recipients to a key of your own",
+			fileErr.Error(), err.Error(), FileName)
 	}
 	return key, err
 }

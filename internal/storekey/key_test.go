@@ -316,3 +316,13 @@ func TestOwnKeyWinsAndOlderBackupsStayReadable(t *testing.T) {
 	require.NoError(t, errors.Join(os.Remove(key.File), os.Remove(listCopies(t, dir)[0])))
 	requireEncrypts(t, site, site)
 }
+
+func TestRefusalForALostKeyNamesTheWayOut(t *testing.T) {
+	store, _ := newStore(t)
+	require.NoError(t, newController(t, store, encodeKey(t, newEd25519(t))).Init(t.Context()))
+	replacement := newController(t, store, encodeKey(t, newEd25519(t)))
+
+	err := backup.CheckEncryption(t.Context(), replacement.NewStore())
+
+	require.ErrorContains(t, err, "encrypt.recipients")
+}
