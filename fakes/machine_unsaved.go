@@ -50,7 +50,7 @@ func isPruned(patterns []string, name string) bool {
 // /var/lib/redis/dump.rdb.
 func locationOf(name string) string {
 	shared := []string{
-		"/", "/home", "/media", "/mnt", "/opt", "/srv", "/usr", "/usr/local",
+		"/", "/etc", "/home", "/media", "/mnt", "/opt", "/srv", "/usr", "/usr/local",
 		"/var", "/var/lib", "/var/lib/private", "/var/local", "/var/opt", "/var/snap", "/var/spool",
 	}
 	for !slices.Contains(shared, path.Dir(name)) {

@@ -27,7 +27,7 @@ type Location struct {
 
 // sharedDirs matches the directories that unrelated programs share. Keep the copies in unsaved.sh
 // and fakes/machine_unsaved.go in sync.
-const sharedDirs = `(/(home|media|mnt|opt|srv|usr(/local)?|var(/(lib(/private)?|local|opt|snap|spool))?))?`
+const sharedDirs = `(/(etc|home|media|mnt|opt|srv|usr(/local)?|var(/(lib(/private)?|local|opt|snap|spool))?))?`
 
 var locationPattern = regexp.MustCompile(`^` + sharedDirs + `/[^/]+`)
 

@@ -11,12 +11,13 @@ import (
 
 func TestLimitsOfARescueCopyApplyToEachLocation(t *testing.T) {
 	listing := parseListing(fmt.Sprintf("f %[1]d 0 0 /opt/a/1\nf %[1]d 0 0 /opt/a/2\nf %[1]d 0 0 /opt/b/1\n", 6<<30) +
-		fmt.Sprintf("f %d 0 0 /var/log/syslog\ncomplete\n", 50<<30))
+		fmt.Sprintf("f %[1]d 0 0 /var/log/syslog\nf %[1]d 0 0 /etc/cray/csm.tar\ncomplete\n", 50<<30))
 	for range maxRescueFiles + 1 {
 		listing.entries = append(listing.entries, entry{path: "/srv/mail/a", isFile: true})
 	}
 
 	require.Equal(t, []Location{
+		{Path: "/etc/cray", Files: 1, Bytes: 50 << 30}, // accepting it must not give up all of /etc
 		{Path: "/opt/a", Files: 2, Bytes: 12 << 30}, {Path: "/srv/mail", Files: 250_001},
 	}, listing.ListTooLarge())
 }

@@ -24,7 +24,7 @@ import (
 var handWrittenSettings = []string{
 	"/etc/wireguard/wg0.conf", "/etc/sudoers.d/ops", "/etc/cron.d/nightly-dump", "/etc/ssl/private/shop.key",
 	"/etc/systemd/system/tunnel.service", "/usr/local/bin/rotate-dumps", "/usr/share/nginx/html/status.html",
-	"/var/log/audit/audit.log", "/root/.bash_aliases",
+	"/var/log/audit/audit.log", "/root/.bash_aliases", "/etc/kubernetes/pki/oidc-ca.crt",
 }
 
 // The scan for unsaved files reports these, but it is off on CSM.
@@ -72,7 +72,7 @@ func listRescueCopies(t *testing.T, site *ncn.Site, node string) []backup.Summar
 	return copies
 }
 
-// largeFile makes the node list a file of that size, unless the script is told to skip its directory.
+// largeFile makes the node list a file of that size, unless its directory is skipped.
 type largeFile struct {
 	lifecycle.Runner
 	name  string
@@ -138,14 +138,14 @@ func TestSeparateWipeKeepsOneRescueCopy(t *testing.T) {
 
 func TestRescueCopyLeavesOutWhatHasAnotherFate(t *testing.T) {
 	omitted := map[string]string{
-		"/etc/site/saved":             "is in the backup",
-		"/srv/data/kept":              "is on a kept disk",
-		"/opt/scratch/a":              "is accepted",
-		"/usr/local/share/models/a":   "is accepted, although no rule reports it",
-		"/etc/agent/state":            "is disposable",
-		"/var/cache/apt/a.deb":        "is a cache",
-		"/var/lib/kubelet/pki/a.pem":  "is runtime state",
-		"/etc/kubernetes/pki/own.key": "is among the cluster's credentials",
+		"/etc/site/saved":                "is in the backup",
+		"/srv/data/kept":                 "is on a kept disk",
+		"/opt/scratch/a":                 "is accepted",
+		"/usr/local/share/models/a":      "is accepted, although no rule reports it",
+		"/etc/agent/state":               "is disposable",
+		"/var/cache/apt/a.deb":           "is a cache",
+		"/var/lib/kubelet/pki/a.pem":     "is runtime state",
+		"/etc/kubernetes/pki/ca.key.old": "is among the cluster's credentials",
 	}
 	const keys = "kind: EncryptionConfiguration\nresources: [{providers: [{aescbc: {keys: [{secret: c2VjcmV0}]}}]}]\n"
 

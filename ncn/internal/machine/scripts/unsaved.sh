@@ -37,7 +37,7 @@ IFS= read -r count
     printf 'complete\0'
   fi
 } 3>&1 | tr '\0\1-\37' '\n[?*]' | awk '
-  BEGIN { shared = "^(/(home|media|mnt|opt|srv|usr(/local)?|var(/(lib(/private)?|local|opt|snap|spool))?))?$" }
+  BEGIN { shared = "^(/(etc|home|media|mnt|opt|srv|usr(/local)?|var(/(lib(/private)?|local|opt|snap|spool))?))?$" }
   $0 == "complete" { complete = 1; next }
   {
     size = $1 + 0; file = substr($0, index($0, "/")); depth = split(file, part, "/"); at = ""
