@@ -73,9 +73,9 @@ type Site struct {
 	BackupServices map[string]string
 
 	// DisposablePaths lists what a rebuild may erase without consent and without a rescue copy, in
-	// addition to packaged programs and caches. Entries are absolute [path.Match] patterns, or start
-	// with "~/" for all home directories. "/" disables the scan for unsaved files and the rescue
-	// copy. Default (nil): none; with [Platform].DisposableRoot, only the scan is off.
+	// addition to packaged programs and caches. Entries are absolute [path.Match] patterns, or
+	// start with "~/" for all home directories. "/" disables the scan for unsaved files and the
+	// rescue copy. Default (nil): none; with [Platform].DisposableRoot, only the scan is off.
 	DisposablePaths []string
 
 	// AllowUnencryptedKeys allows backing up the API server's EncryptionConfiguration to a store

@@ -74,7 +74,7 @@ func (b Backup) createRescueCopy(ctx context.Context) error {
 	}
 
 	if omittedLogs > 0 {
-		lifecycle.SetStepWarning(ctx, fmt.Sprintf("the rescue copy has only the newest logs, and omits %d", omittedLogs))
+		lifecycle.SetStepWarning(ctx, fmt.Sprintf("the rescue copy omits the %d oldest logs", omittedLogs))
 	}
 	return rescue.Verify(ctx)
 }
