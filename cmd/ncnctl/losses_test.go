@@ -247,6 +247,7 @@ func TestDryRunSuggestsDisposablePathsThatWork(t *testing.T) {
 func TestPromptStatesTheLossesThatHaveNoID(t *testing.T) {
 	const (
 		unsaved   = "Files on erased disks are lost unless backed up"
+		rescued   = "A rescue copy will keep /etc"
 		unscanned = "not scanned for unsaved files"
 		reverted  = "not in the restored backup will be lost"
 	)
@@ -257,7 +258,7 @@ func TestPromptStatesTheLossesThatHaveNoID(t *testing.T) {
 		for _, text := range []string{dryRun, prompt} {
 			text = strings.Join(strings.Fields(text), " ")
 			var stated []string
-			for _, loss := range []string{unsaved, unscanned, reverted} {
+			for _, loss := range []string{unsaved, rescued, unscanned, reverted} {
 				if strings.Contains(text, loss) {
 					stated = append(stated, loss)
 				}
@@ -269,7 +270,7 @@ func TestPromptStatesTheLossesThatHaveNoID(t *testing.T) {
 	t.Run("kubeadm", func(t *testing.T) {
 		onKubeadmCluster(t, withBMCs, func(o operator) {
 			requireStates(o, "reboot worker1")
-			requireStates(o, "rebuild worker1", unsaved)
+			requireStates(o, "rebuild worker1", rescued)
 
 			o.site.DisposablePaths = []string{"/"}
 			requireStates(o, "rebuild worker1", unsaved, unscanned)
@@ -279,11 +280,11 @@ func TestPromptStatesTheLossesThatHaveNoID(t *testing.T) {
 	t.Run("CSM", func(t *testing.T) {
 		onCluster(t, fakes.Layout{Masters: 3, Workers: 3}, func(o operator) {
 			requireStates(o, "reboot ncn-w002")
-			requireStates(o, "rebuild ncn-w002", unsaved, unscanned)
+			requireStates(o, "rebuild ncn-w002", rescued)
 
 			o.expect(exitOK, "drain ncn-w002 --confirm ncn-w002")
 			time.Sleep(10 * time.Minute) // until the evicted pods run again
-			requireStates(o, "step wipe ncn-w002", unsaved, unscanned)
+			requireStates(o, "step wipe ncn-w002", rescued)
 
 			o.expect(exitOK, "backup ncn-w002")
 			o.turnOff("ncn-w002")

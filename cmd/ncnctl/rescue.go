@@ -42,7 +42,7 @@ func (a *app) printRescueCopies(ctx context.Context, s job.Status) {
 
 	var commands []string
 	for _, h := range s.Hosts {
-		if h.Attempts == 0 || len(commands) > maxNodesInFull {
+		if !h.Disrupted || len(commands) > maxNodesInFull {
 			continue
 		}
 		name := h.Name + ncn.RescueSuffix

@@ -380,17 +380,20 @@ func TestReplay(t *testing.T) {
 	})
 }
 
-// Probe pods have random names, and few seeds create one.
+// Probe pods have random names, and few of the random scenarios create one.
 func TestRunWithAProbePodReplays(t *testing.T) {
-	const seed = 1021
+	scenario := sim.Config{
+		Seed: 1, Layout: fakes.Layout{Release: fakes.CSM12, Workers: 2},
+		Work: sim.Rebuilds(1, ncn.Spec{Checks: []ncn.Use{{Name: "new-pods"}}}),
+	}
 	createsProbePod := func(e sim.Event) bool {
 		return e.Op == string(fakes.KubeCreatePod) && e.PlanStep == "check-new-pods"
 	}
 
-	first := sim.Run(t, workerScenario(seed))
-	second := sim.Run(t, workerScenario(seed))
+	first := sim.Run(t, scenario)
+	second := sim.Run(t, scenario)
 
-	require.True(t, slices.ContainsFunc(first.Trace, createsProbePod), "choose a seed that creates a probe pod")
+	require.True(t, slices.ContainsFunc(first.Trace, createsProbePod), "no probe pod was created")
 	require.Equal(t, first.Hash, second.Hash, firstDifference(first, second))
 }
 
