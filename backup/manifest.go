@@ -49,7 +49,7 @@ type Manifest struct {
 	// encrypted.
 	InUse []string `json:"inUse,omitempty"`
 
-	Sum string `json:"sum"` // SHA-256 of the manifest with an empty sum, in hex
+	Sum string `json:"sum"` // SHA-256 of the manifest with an empty sum, in hex; the last field
 }
 
 // emptyTarBytes is the size of the end marker, which is all that a tar without entries has.
@@ -134,10 +134,15 @@ func (e *Entry) UnmarshalJSON(data []byte) error {
 	if err := json.Unmarshal(data, &in); err != nil {
 		return err
 	}
-	*e = Entry(in.plainEntry)
+	*e = in.toEntry()
+	return nil
+}
+
+func (in encodedEntry) toEntry() Entry {
+	e := Entry(in.plainEntry)
 	e.Path = cmp.Or(string(in.RawPath), e.Path)
 	e.Link = cmp.Or(string(in.RawLink), e.Link)
-	return nil
+	return e
 }
 
 // LoadManifest returns the manifest of the backup under prefix, after checking that it is undamaged
@@ -200,13 +205,61 @@ func encodeManifest(m *Manifest) ([]byte, error) {
 
 	sum := sha256.Sum256(data)
 	m.Sum = hex.EncodeToString(sum[:])
-	data, err = json.Marshal(m)
-	return append(data, '\n'), err
+	start, isSumLast := bytes.CutSuffix(data, []byte(sumStart+sumEnd))
+	if !isSumLast {
+		return nil, lifecycle.Internal.Errorf("the sum is not the last field of the manifest")
+	}
+	return append(start, sumStart+m.Sum+sumEnd+"\n"...), nil
+}
+
+// The text around the sum, which ends a manifest.
+const (
+	sumStart = `"sum":"`
+	sumEnd   = `"}`
+)
+
+// hasValidSum reports whether a manifest is as it was written, whichever fields it has.
+func hasValidSum(data []byte) bool {
+	i := bytes.LastIndex(data, []byte(sumStart))
+	if i < 0 {
+		return false
+	}
+	sum := sha256.Sum256(slices.Concat(data[:i], []byte(sumStart+sumEnd)))
+	return string(data[i:]) == sumStart+hex.EncodeToString(sum[:])+sumEnd+"\n"
+}
+
+// checkVersion refuses a format version that this program cannot read.
+func checkVersion(version int) error {
+	if version != manifestVersion {
+		return fmt.Errorf("it has format version %d, but this program reads only version %d", version, manifestVersion)
+	}
+	return nil
 }
 
 // decodeManifest accepts only the exact output of encodeManifest, so that every changed byte is
 // noticed. It stops after limit entries, to bound its memory.
 func decodeManifest(data []byte, limit int) (Manifest, error) {
+	m, err := decodeKnownFormat(data, limit)
+	if !errors.As(err, new(corruptionError)) {
+		return m, err
+	}
+
+	// A newer format does not decode either, and retention must not remove it as damaged.
+	var header struct {
+		Version *int `json:"version"`
+	}
+	if json.Unmarshal(data, &header) == nil && header.Version != nil {
+		if err := checkVersion(*header.Version); err != nil {
+			return Manifest{}, err
+		}
+	}
+	if hasValidSum(data) {
+		return Manifest{}, errors.New("it is undamaged, but has a format that this program does not know")
+	}
+	return Manifest{}, err
+}
+
+func decodeKnownFormat(data []byte, limit int) (Manifest, error) {
 	type plain Manifest
 	var outer struct {
 		plain
@@ -220,9 +273,8 @@ func decodeManifest(data []byte, limit int) (Manifest, error) {
 	}
 
 	m := Manifest(outer.plain)
-	if m.Version != manifestVersion {
-		return Manifest{}, fmt.Errorf("it has format version %d, but this program reads only version %d",
-			m.Version, manifestVersion)
+	if err := checkVersion(m.Version); err != nil {
+		return Manifest{}, err
 	}
 	if m.Sealed != nil && len(outer.Entries) > 0 {
 		return Manifest{}, errors.New("it lists entries, and says that the archive is encrypted")
@@ -266,11 +318,11 @@ func decodeEntries(data []byte, limit int) ([]Entry, error) {
 		if len(entries) == limit {
 			return nil, fmt.Errorf("it lists more than %d entries; backup.WithLimits allows more", limit)
 		}
-		var e Entry
+		var e encodedEntry // an Entry would be scanned twice more
 		if err := decoder.Decode(&e); err != nil {
 			return nil, corruptionError{fmt.Errorf("entry %d: %w", len(entries)+1, err)}
 		}
-		entries = append(entries, e)
+		entries = append(entries, e.toEntry())
 	}
 	return entries, nil
 }

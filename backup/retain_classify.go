@@ -122,6 +122,14 @@ func classifyBackups(
 func (b *storedBackup) setCondition(
 	ctx context.Context, store Store, o options, needsVerifying func(Manifest) bool,
 ) (strays []Object, err error) {
+	const keptUnread = "the retention policy keeps it in any condition"
+	// No manifest gives more reason to verify than one without directories in use. Of several
+	// archives, only the manifest can tell which are left over.
+	if len(b.archives) == 1 && !needsVerifying(Manifest{}) {
+		b.Condition, b.Reason = Unverified, keptUnread
+		return nil, nil
+	}
+
 	m, err := loadManifest(ctx, store, b.Prefix, b.parsedPrefix, o)
 	if err != nil { // without a readable manifest, any of the archives may be the valid one
 		return nil, b.setConditionFromError(err)
@@ -132,7 +140,7 @@ func (b *storedBackup) setCondition(
 	b.archives = []Object{{Key: key}} // the listing may be older than the archive
 	b.hadDirsInUse = len(m.InUse) > 0
 	if !needsVerifying(m) {
-		b.Condition, b.Reason = Unverified, "the retention policy keeps it in any condition"
+		b.Condition, b.Reason = Unverified, keptUnread
 		return strays, nil
 	}
 
