@@ -10,13 +10,14 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/tarfile"
 )
 
 const (
 	blockSize         = 512     // bytes in a tar block
 	maxPathLen        = 4096    // bytes; PATH_MAX of Linux
 	maxNameLen        = 255     // bytes between slashes; NAME_MAX of Linux
-	maxNameMemory     = 1 << 29 // bytes of memory for all entry names
+	maxNameMemory     = 1 << 29 // bytes of memory for the names and attributes of all entries
 	maxSymlinkHops    = 40      // maximum number of links followed to resolve one link; MAXSYMLINKS of Linux
 	maxSymlinkLookups = 1 << 24 // maximum number of name lookups for all links of an archive
 	maxUnixTime       = 1 << 33 // seconds since 1970; the last time that ustar can store, in 2242
@@ -38,20 +39,18 @@ func CheckHeaders(headers iter.Seq[*tar.Header], opts ...Option) error {
 	validator := newTarValidator(newOptions(opts), io.Discard)
 	room := validator.limits.MaxBytes - emptyTarBytes
 	for h := range headers {
-		e, err := validator.validateEntry(h)
+		e, err := validator.validateEntry(tarfile.Header{Header: h})
 		if err != nil {
 			return err
 		}
 		if e.Size > room-blockSize {
 			return preconditionErrorf("the files have more than %d bytes; %s", validator.limits.MaxBytes, limitRemedy)
 		}
-		room -= blockSize + roundUpToBlock(e.Size)
+		room -= blockSize + tarfile.RoundUp(e.Size)
 		validator.entries = append(validator.entries, e)
 	}
 	return validator.checkCompletenessAndSymlinks()
 }
-
-func roundUpToBlock(size int64) int64 { return (size + blockSize - 1) / blockSize * blockSize }
 
 // tarValidator reads and checks a plain tar. It writes a new tar from the decoded entries, so that
 // the unpacking program cannot interpret the tar differently. The new tar is incomplete until
@@ -60,7 +59,8 @@ type tarValidator struct {
 	options
 	wantEntries    []Entry // expected entries, if compareEntries is set
 	compareEntries bool
-	out            *tar.Writer
+	isPlainFormat  bool // the manifest has version 1, whose entries list no attributes
+	out            *tarfile.Writer
 	sink           *countingWriter // the writer beneath out
 	buf            []byte
 	nameMemory     int64 // approximate memory for names, in bytes
@@ -80,7 +80,7 @@ const impliedDir = -1
 func newTarValidator(o options, out io.Writer) *tarValidator {
 	sink := &countingWriter{w: out}
 	return &tarValidator{
-		options: o, sink: sink, out: tar.NewWriter(sink), buf: make([]byte, 64<<10), index: map[string]int{},
+		options: o, sink: sink, out: tarfile.NewWriter(sink), buf: make([]byte, 64<<10), index: map[string]int{},
 	}
 }
 
@@ -88,6 +88,7 @@ func newTarValidator(o options, out io.Writer) *tarValidator {
 // of a sealed backup lists entries only after the backup was decrypted.
 func (v *tarValidator) expectManifest(m Manifest) *tarValidator {
 	v.wantEntries = m.Entries
+	v.isPlainFormat = m.Version == plainVersion
 	v.compareEntries = m.Sealed == nil || len(m.Entries) > 0
 	v.limits.MaxBytes = m.Bytes
 	// Create has checked the links' targets. Unpacking is safe with any target, because no entry
@@ -101,7 +102,7 @@ func (v *tarValidator) expectManifest(m Manifest) *tarValidator {
 
 func (v *tarValidator) validateTar(r io.Reader) error {
 	in := &limitedReader{r: r, limit: v.limits.MaxBytes, hash: v.tarHash}
-	tr := tar.NewReader(in)
+	tr := tarfile.NewReader(in)
 
 	var end int64 // offset at which the previous entry ends
 	for {
@@ -116,7 +117,10 @@ func (v *tarValidator) validateTar(r io.Reader) error {
 		if err != nil {
 			return err
 		}
-		end = in.n + roundUpToBlock(e.Size)
+		if err := in.countHoles(e.Size - h.DataSize()); err != nil {
+			return err
+		}
+		end = in.n + tarfile.RoundUp(h.DataSize())
 		if err := v.copyEntry(h, e, tr); err != nil {
 			return v.pickRootCause(in, err)
 		}
@@ -172,13 +176,13 @@ func (v *tarValidator) checkTrailingZeros(in *limitedReader) error {
 }
 
 // copyEntry copies an accepted entry to the output, and records it.
-func (v *tarValidator) copyEntry(h *tar.Header, e Entry, content io.Reader) error {
-	if err := v.out.WriteHeader(sanitizeHeader(h, e)); err != nil {
+func (v *tarValidator) copyEntry(h tarfile.Header, e Entry, content io.Reader) error {
+	if err := v.out.Start(tarfile.Header{Header: sanitizeHeader(h.Header, e), Extents: h.Extents}); err != nil {
 		return err
 	}
 
 	if e.Type == File {
-		digest, err := v.copyAndHashContent(content, e)
+		digest, err := v.copyAndHashContent(h, content, e)
 		if err != nil {
 			return err
 		}
@@ -195,7 +199,11 @@ func (v *tarValidator) copyEntry(h *tar.Header, e Entry, content io.Reader) erro
 	return nil
 }
 
-func (v *tarValidator) copyAndHashContent(r io.Reader, e Entry) (string, error) {
+func (v *tarValidator) copyAndHashContent(h tarfile.Header, r io.Reader, e Entry) (string, error) {
+	if e.Sparse && !v.skipFileHashes {
+		return h.SparseDigest(io.TeeReader(r, v.out))
+	}
+
 	digest := sha256.New()
 	if !v.skipFileHashes {
 		r = io.TeeReader(r, digest)
@@ -205,8 +213,8 @@ func (v *tarValidator) copyAndHashContent(r io.Reader, e Entry) (string, error) 
 	if err != nil {
 		return "", err
 	}
-	if n != e.Size {
-		return "", preconditionErrorf("%q has %d bytes, its header says %d", e.Path, n, e.Size)
+	if n != h.DataSize() {
+		return "", preconditionErrorf("%q has %d bytes, its header says %d", e.Path, n, h.DataSize())
 	}
 
 	if v.skipFileHashes {

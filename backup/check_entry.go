@@ -5,10 +5,12 @@ import (
 	"fmt"
 	"path"
 	"strings"
+
+	"github.com/ncnkit/lifecycle/internal/tarfile"
 )
 
 // validateEntry checks an entry before anything of it is written.
-func (v *tarValidator) validateEntry(h *tar.Header) (Entry, error) {
+func (v *tarValidator) validateEntry(h tarfile.Header) (Entry, error) {
 	e, err := v.parseEntry(h)
 	if err != nil {
 		return Entry{}, err
@@ -31,7 +33,7 @@ func (v *tarValidator) validateEntry(h *tar.Header) (Entry, error) {
 	return e, nil
 }
 
-func (v *tarValidator) parseEntry(h *tar.Header) (Entry, error) {
+func (v *tarValidator) parseEntry(h tarfile.Header) (Entry, error) {
 	name, err := v.validateAndCleanPath(h.Name)
 	if err != nil {
 		return Entry{}, err
@@ -59,12 +61,27 @@ func (v *tarValidator) parseEntry(h *tar.Header) (Entry, error) {
 	default:
 		return Entry{}, preconditionErrorf(
 			"%q is %s, which a backup cannot hold: remove it, or move it out of the backup's paths",
-			name, describeUnsupportedTarType(h))
+			name, describeUnsupportedTarType(h.Header))
 	}
-	return e, checkEntryConsistency(h, e)
+
+	e.Sparse = h.Extents != nil
+	attributes := h.Attributes()
+	if _, hasCapability := attributes[tarfile.Capability]; v.isPlainFormat && (e.Sparse || hasCapability) {
+		return Entry{}, preconditionErrorf("%q has holes or capabilities, which its format version excludes", name)
+	}
+	if len(attributes) > 0 && !v.isPlainFormat {
+		if !attributes.HasValidACLs() {
+			return Entry{}, preconditionErrorf("%q has a malformed ACL", name)
+		}
+		e.Attributes = attributes.Encode()
+	}
+
+	// The name may be a part of the pax header, all of which it would keep in memory.
+	e.Path, e.Link = strings.Clone(e.Path), strings.Clone(e.Link)
+	return e, checkEntryConsistency(h.Header, e)
 }
 
-// checkEntryConsistency refuses entries that contradict themselves, and files with special content.
+// checkEntryConsistency refuses entries that contradict themselves.
 func checkEntryConsistency(h *tar.Header, e Entry) error {
 	switch {
 	case e.Type != File && e.Size != 0:
@@ -79,15 +96,6 @@ func checkEntryConsistency(h *tar.Header, e Entry) error {
 		return preconditionErrorf("%q is a symbolic link with the invalid target %.100q: change or remove the link",
 			e.Path, e.Link)
 	}
-
-	for key := range h.PAXRecords {
-		switch {
-		case strings.HasPrefix(key, "GNU.sparse."):
-			return preconditionErrorf("%q is a sparse file: create the archive without --sparse", e.Path)
-		case key == "SCHILY.xattr.security.capability":
-			return preconditionErrorf("%q has file capabilities: create the archive without them", e.Path)
-		}
-	}
 	return nil
 }
 
@@ -98,8 +106,6 @@ func describeUnsupportedTarType(h *tar.Header) string {
 	switch h.Typeflag {
 	case tar.TypeChar, tar.TypeBlock:
 		return "a device node"
-	case tar.TypeGNUSparse:
-		return "a sparse file"
 	case tar.TypeXGlobalHeader:
 		return "a global header"
 	}
@@ -162,9 +168,9 @@ func (v *tarValidator) addToIndex(e Entry) error {
 	}
 	v.index[e.Path] = len(v.entries)
 
-	v.nameMemory += indexOverhead + int64(len(e.Path)+len(e.Link))
+	v.nameMemory += indexOverhead + int64(len(e.Path)+len(e.Link)+len(e.Attributes))
 	if v.nameMemory > maxNameMemory {
-		return preconditionErrorf("the names of the entries take more than %d bytes", maxNameMemory)
+		return preconditionErrorf("the names and attributes of the entries take more than %d bytes", maxNameMemory)
 	}
 	return nil
 }

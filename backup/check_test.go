@@ -26,8 +26,6 @@ func specialEntry(flag byte, name string) tarEntry {
 // maliciousTars returns tars that must be refused.
 func maliciousTars(t testing.TB) map[string][]byte {
 	setPAX := func(key, value string) []byte { return buildTarWithPAXRecord(t, key, value, fileEntry("f", "content")) }
-	capability := fileEntry("f", "x")
-	capability.PAXRecords = map[string]string{"SCHILY.xattr.security.capability": "\x01\x00\x00\x02"}
 	global := tarEntry{
 		Header: tar.Header{Typeflag: tar.TypeXGlobalHeader, Name: "g", PAXRecords: map[string]string{"comment": "x"}},
 	}
@@ -61,7 +59,7 @@ func maliciousTars(t testing.TB) map[string][]byte {
 			buildTar(t, tarEntry{Header: tar.Header{Typeflag: tar.TypeReg, Name: "f", Format: tar.FormatGNU}}), 'S'),
 		"pax sparse":                setPAX("GNU.sparse.size", "99999999999999"),
 		"pax sparse name":           setPAX("GNU.sparse.name", "/etc/passwd"),
-		"file capabilities":         buildTar(t, capability),
+		"malformed ACL":             setPAX("SCHILY.xattr.system.posix_acl_access", "u::rwx"),
 		"global header":             buildTar(t, global, fileEntry("f", "x")),
 		"duplicate file":            buildTar(t, fileEntry("f", "x"), fileEntry("f", "y")),
 		"duplicate by spelling":     buildTar(t, fileEntry("d/f", "x"), fileEntry("./d//f", "y")),

@@ -1,7 +1,6 @@
 package backup
 
 import (
-	"archive/tar"
 	"context"
 	"errors"
 	"fmt"
@@ -11,13 +10,14 @@ import (
 	"path"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/tarfile"
 )
 
 // Extract unpacks the backup under prefix into dir, for inspection, and returns the entries that it
 // wrote. dir must be empty or not exist. Extract never writes outside dir, even if another process
-// modifies dir concurrently. Ownership, set-ID bits, and group and other permissions are not
-// restored, so that secrets stay private. Named pipes, symbolic links that are absolute or leave
-// the archive, and hard links to symbolic links are skipped.
+// modifies dir concurrently. Ownership, set-ID bits, [Entry].Attributes, and group and other
+// permissions are not restored, so that secrets stay private. Named pipes, symbolic links that are
+// absolute or leave the archive, and hard links to symbolic links are skipped.
 //
 // Errors are those of [Restore], Precondition when dir is not empty or is world-writable, and
 // Unavailable when dir cannot be written. After an error, dir may contain some of the files.
@@ -101,7 +101,7 @@ type extractor struct {
 
 func (ex *extractor) unpackTar(r io.Reader, m Manifest, o options) error {
 	tree := newTarValidator(o, io.Discard).indexValidatedEntries(m.Entries)
-	tr := tar.NewReader(r)
+	tr := tarfile.NewReader(r)
 	for i := 0; ; i++ {
 		h, err := tr.Next()
 		if err == io.EOF {
@@ -118,7 +118,7 @@ func (ex *extractor) unpackTar(r io.Reader, m Manifest, o options) error {
 		if e.Type == Hardlink && tree.entries[tree.index[e.Link]].Type == Symlink {
 			continue
 		}
-		if err := ex.writeEntry(e, tr); err != nil {
+		if err := ex.writeEntry(e, h, tr); err != nil {
 			return fmt.Errorf("%s: %w", h.Name, err)
 		}
 	}
@@ -151,7 +151,7 @@ func (v *tarValidator) indexValidatedEntries(entries []Entry) *tarValidator {
 	return v
 }
 
-func (ex *extractor) writeEntry(e Entry, content io.Reader) error {
+func (ex *extractor) writeEntry(e Entry, h tarfile.Header, content io.Reader) error {
 	err := ex.makeDirs(path.Dir(e.Path))
 	if err != nil {
 		return newUnwritableError(err)
@@ -165,7 +165,7 @@ func (ex *extractor) writeEntry(e Entry, content io.Reader) error {
 	case Hardlink:
 		err = ex.root.Link(e.Link, e.Path)
 	case File:
-		err = ex.writeFile(e, content)
+		err = ex.writeFile(e, h, content)
 	}
 	if err != nil {
 		return newUnwritableError(err)
@@ -177,12 +177,17 @@ func (ex *extractor) writeEntry(e Entry, content io.Reader) error {
 
 func (ex *extractor) makeDirs(dir string) error { return ex.root.MkdirAll(dir, 0o700) }
 
-func (ex *extractor) writeFile(e Entry, content io.Reader) (err error) {
+func (ex *extractor) writeFile(e Entry, h tarfile.Header, content io.Reader) (err error) {
 	f, err := ex.root.OpenFile(e.Path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, fs.FileMode(e.Mode)&0o700)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
-	_, err = io.Copy(f, content)
-	return err
+
+	for _, extent := range h.DataExtents() {
+		if _, err := io.CopyN(io.NewOffsetWriter(f, extent.Offset), content, extent.Length); err != nil {
+			return err
+		}
+	}
+	return f.Truncate(e.Size)
 }

@@ -18,8 +18,12 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// manifestVersion is the format version of manifests. Other versions are refused.
-const manifestVersion = 1
+// The format versions. A backup gets the oldest one that can hold its files, so that older programs
+// can read it. Other versions are refused.
+const (
+	plainVersion    = 1
+	manifestVersion = 2 // some entry is sparse or has attributes
+)
 
 // maxManifestBytes is the maximum size of a manifest in bytes.
 const maxManifestBytes = 512 << 20
@@ -32,7 +36,7 @@ type Manifest struct {
 	Run          string    `json:"run"`
 	Created      time.Time `json:"created"`
 	Archive      string    `json:"archive,omitempty"` // name beneath the prefix; default: archive.tar.zst
-	Bytes        int64     `json:"bytes"`             // size of the plain tar
+	Bytes        int64     `json:"bytes"`             // size of the plain tar, plus that of all holes
 	SHA256       string    `json:"sha256,omitempty"`  // hex digest of the plain tar; only for an encrypted archive
 	ArchiveBytes int64     `json:"archiveBytes"`
 	// ArchiveSHA256 is the hash of the stored archive, after compression and encryption, in hex.
@@ -67,7 +71,7 @@ func (m Manifest) IsEmpty() bool {
 // Type is the type of an [Entry].
 type Type string
 
-// The entry types. Devices and sparse files are refused.
+// The entry types. Devices are refused.
 const (
 	File     Type = "file"
 	Dir      Type = "dir"
@@ -106,7 +110,15 @@ type Entry struct {
 	Size   int64  `json:"size,omitempty"`   // file size in bytes
 	SHA256 string `json:"sha256,omitempty"` // hash of a file, in hex
 	Link   string `json:"link,omitempty"`   // target of a link
+	// Sparse is true for a file with holes, which Size includes. Its SHA256 differs from the output
+	// of sha256sum, because it skips blocks of zeros.
+	Sparse bool `json:"sparse,omitempty"`
+	// Attributes has the ACLs, file capabilities and user.* attributes as a URL query, with the
+	// names and values of getxattr(2). A hard link has those of its target.
+	Attributes string `json:"attributes,omitempty"`
 }
+
+func (e Entry) needsNewFormat() bool { return e.Sparse || e.Attributes != "" }
 
 // plainEntry is an Entry without its JSON methods.
 type plainEntry Entry
@@ -230,8 +242,9 @@ func hasValidSum(data []byte) bool {
 
 // checkVersion refuses a format version that this program cannot read.
 func checkVersion(version int) error {
-	if version != manifestVersion {
-		return fmt.Errorf("it has format version %d, but this program reads only version %d", version, manifestVersion)
+	if version < plainVersion || version > manifestVersion {
+		return fmt.Errorf("it has format version %d, but this program reads only versions %d to %d",
+			version, plainVersion, manifestVersion)
 	}
 	return nil
 }

@@ -26,7 +26,7 @@ type options struct {
 // Limits are the limits for an archive. A zero field selects the default.
 type Limits struct {
 	MaxEntries int   // number of files, directories, links and pipes; default: 1,000,000
-	MaxBytes   int64 // size of the plain tar; default: 256 GiB
+	MaxBytes   int64 // size of the plain tar, plus that of all holes; default: 256 GiB
 	MaxDepth   int   // number of components in a path; default: 256
 }
 

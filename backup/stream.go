@@ -9,6 +9,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/deadline"
+	"github.com/ncnkit/lifecycle/internal/tarfile"
 )
 
 // hashingContextReader reads from a store until the context ends, and keeps the store's own error,
@@ -74,12 +75,25 @@ func (r *limitedReader) Read(p []byte) (int, error) {
 	}
 
 	if r.n > r.limit {
-		err = preconditionErrorf("the tar is larger than the permitted %d bytes", r.limit)
+		err = r.newLimitError()
 	}
 	if err != nil && err != io.EOF {
 		r.err = err
 	}
 	return n, err
+}
+
+// countHoles counts the holes of a sparse file as if they had been read, in whole blocks.
+func (r *limitedReader) countHoles(size int64) error {
+	if size > r.limit-r.n {
+		return r.newLimitError()
+	}
+	r.n += tarfile.RoundUp(size)
+	return nil
+}
+
+func (r *limitedReader) newLimitError() error {
+	return preconditionErrorf("the tar is larger than the permitted %d bytes", r.limit)
 }
 
 // countingWriter counts the bytes written. err is the first error.

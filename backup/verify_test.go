@@ -133,7 +133,7 @@ func TestVerifyManifest(t *testing.T) {
 	}{
 		"other host":     {func(m *backup.Manifest) { m.Host = "ncn-w002" }, `is of host "ncn-w002"`},
 		"other run":      {func(m *backup.Manifest) { m.Run = "run-2" }, `run "run-2"`},
-		"newer version":  {func(m *backup.Manifest) { m.Version = 2 }, "format version 2"},
+		"newer version":  {func(m *backup.Manifest) { m.Version = 3 }, "format version 3"},
 		"fewer bytes":    {func(m *backup.Manifest) { m.Bytes -= 512 }, "larger than the permitted"},
 		"more bytes":     {func(m *backup.Manifest) { m.Bytes += 512 }, "but the manifest has"},
 		"too many bytes": {func(m *backup.Manifest) { m.Bytes = 1 << 60 }, "backup.WithLimits"},

@@ -1,0 +1,93 @@
+package backup_test
+
+import (
+	"archive/tar"
+	"bytes"
+	"context"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/internal/tarfile"
+)
+
+// buildSparseTar returns a tar of files of that size, whose second block is their only data.
+func buildSparseTar(t *testing.T, size int64, names ...string) []byte {
+	var data bytes.Buffer
+	w := tarfile.NewWriter(&data)
+	for _, name := range names {
+		require.NoError(t, w.Start(tarfile.Header{
+			Header:  &tar.Header{Typeflag: tar.TypeReg, Name: name, Size: size, Mode: 0o600},
+			Extents: []tarfile.Extent{{Offset: 512, Length: 512}},
+		}))
+		_, err := io.WriteString(w, strings.Repeat("x", 512))
+		require.NoError(t, err)
+	}
+	require.NoError(t, w.Close())
+	return data.Bytes()
+}
+
+func TestOnlyAttributesAndHolesNeedTheSecondFormat(t *testing.T) {
+	withAttribute := func(name string) []byte {
+		return buildTarWithPAXRecord(t, "SCHILY.xattr."+name, "v", fileEntry("f", "x"))
+	}
+	tests := map[string]struct {
+		tar     []byte
+		version int
+	}{
+		"plain files":    {buildTar(t, sshDir...), 1},
+		"SELinux label":  {withAttribute("security.selinux"), 1},
+		"user attribute": {withAttribute("user.k"), 2},
+		"capability":     {withAttribute("security.capability"), 2},
+		"holes":          {buildSparseTar(t, 100<<30, "image"), 2},
+	}
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			store := newMemoryStore()
+			created := mustCreate(t, store, tt.tar)
+
+			verified, err := backup.Verify(t.Context(), store, prefix)
+
+			require.NoError(t, err)
+			require.Equal(t, created, verified)
+			require.Equal(t, tt.version, verified.Version)
+		})
+	}
+}
+
+func TestLimitsCountHoles(t *testing.T) {
+	data := buildSparseTar(t, 200<<30, "one", "two")
+
+	_, err := backup.ValidateTar(t.Context(), bytes.NewReader(data))
+
+	require.ErrorIs(t, err, lifecycle.Precondition)
+	require.ErrorContains(t, err, "larger than the permitted")
+}
+
+func TestRestoreAndExtractOfASparseFile(t *testing.T) {
+	want := strings.Repeat("\x00", 512) + strings.Repeat("x", 512) + strings.Repeat("\x00", 976)
+	store := newMemoryStore()
+	mustCreate(t, store, buildSparseTar(t, 2000, "image"))
+	dir := filepath.Join(t.TempDir(), "out")
+
+	var contents map[string]string
+	sink := func(_ context.Context, r io.Reader, _ backup.Manifest) (err error) {
+		_, contents, err = readTar(r)
+		return err
+	}
+	_, restoreErr := backup.Restore(t.Context(), store, prefix, sink)
+	_, extractErr := backup.Extract(t.Context(), store, prefix, dir)
+
+	require.NoError(t, restoreErr)
+	require.Equal(t, map[string]string{"image": want}, contents)
+	require.NoError(t, extractErr)
+	extracted, err := os.ReadFile(filepath.Join(dir, "image"))
+	require.NoError(t, err)
+	require.Equal(t, want, string(extracted))
+}

@@ -1,0 +1,155 @@
+package tarfile
+
+import (
+	"encoding/binary"
+	"fmt"
+	"maps"
+	"net/url"
+	"strings"
+)
+
+// The extended attributes that hold POSIX ACLs and file capabilities; see xattr(7).
+const (
+	AccessACL  = "system.posix_acl_access"
+	DefaultACL = "system.posix_acl_default"
+	Capability = "security.capability"
+)
+
+const attributePrefix = "SCHILY.xattr."
+
+// GNU tar escapes these characters in the key of a pax record.
+var (
+	escapeName   = strings.NewReplacer("%", "%25", "=", "%3D")
+	unescapeName = strings.NewReplacer("%25", "%", "%3D", "=")
+)
+
+// IsKept reports whether backups keep the extended attribute with this name.
+func IsKept(name string) bool {
+	return name == AccessACL || name == DefaultACL || name == Capability || strings.HasPrefix(name, "user.")
+}
+
+// Attributes are the values of a file's extended attributes, by name.
+type Attributes map[string]string
+
+// Attributes returns the extended attributes of the entry that backups keep, or nil.
+func (h Header) Attributes() (all Attributes) {
+	for key, value := range h.PAXRecords {
+		if name, ok := strings.CutPrefix(key, attributePrefix); ok && IsKept(name) {
+			if all == nil {
+				all = Attributes{}
+			}
+			all[unescapeName.Replace(name)] = value
+		}
+	}
+	return all
+}
+
+// Encode returns the attributes as a URL query, sorted by name.
+func (a Attributes) Encode() string {
+	query := url.Values{}
+	for name, value := range a {
+		query.Set(name, value)
+	}
+	return query.Encode()
+}
+
+// DecodeAttributes reads the result of [Attributes.Encode]. Unlike url.ParseQuery, it has no limit.
+func DecodeAttributes(query string) Attributes {
+	all := Attributes{}
+	for pair := range strings.SplitSeq(query, "&") {
+		if name, value, ok := strings.Cut(pair, "="); ok {
+			name, _ = url.QueryUnescape(name)
+			all[name], _ = url.QueryUnescape(value)
+		}
+	}
+	return all
+}
+
+// Records returns the pax records that GNU tar's --xattrs writes for the attributes.
+func (a Attributes) Records() map[string]string {
+	records := map[string]string{}
+	for name, value := range a {
+		records[attributePrefix+escapeName.Replace(name)] = value
+	}
+	return records
+}
+
+// RecordsWithTextACLs is like Records, but has ACLs as text with numeric IDs, for GNU tar's --acls.
+// That option sets an ACL after the mode, whereas --xattrs sets it before.
+func (a Attributes) RecordsWithTextACLs() map[string]string {
+	records := a.Records()
+	maps.DeleteFunc(records, func(key, _ string) bool { return strings.HasPrefix(key, attributePrefix+"system.") })
+	for name, key := range map[string]string{AccessACL: "SCHILY.acl.access", DefaultACL: "SCHILY.acl.default"} {
+		var text strings.Builder
+		for _, e := range parseACL(a[name]) {
+			rwx := []byte("rwx")
+			for i := range rwx {
+				if e.permissions&(4>>i) == 0 {
+					rwx[i] = '-'
+				}
+			}
+			fmt.Fprintf(&text, "%s:%s:%s\n", e.class, e.id, rwx)
+		}
+		if text.Len() > 0 {
+			records[key] = text.String()
+		}
+	}
+	return records
+}
+
+// HasValidACLs reports whether the ACLs among the attributes are well-formed.
+func (a Attributes) HasValidACLs() bool {
+	for _, name := range []string{AccessACL, DefaultACL} {
+		if value, ok := a[name]; ok && parseACL(value) == nil {
+			return false
+		}
+	}
+	return true
+}
+
+// ModeWithoutACL returns the widest mode that gives nobody more access than mode and the ACL do
+// together. With an ACL, the group's bits in a mode are only an upper limit; and without it, a
+// user or group that it names falls into the group or among the others. See acl(5).
+func (a Attributes) ModeWithoutACL(mode int64) int64 {
+	mask := mode >> 3 & 7
+	group, other := mask, mode&7
+	for _, e := range parseACL(a[AccessACL]) {
+		isNamed := e.id != ""
+		if isNamed {
+			other &= e.permissions & mask
+		}
+		if (e.class == "user" && isNamed) || (e.class == "group" && !isNamed) {
+			group &= e.permissions
+		}
+	}
+	return mode&^0o77 | group<<3 | other
+}
+
+type aclEntry struct {
+	class, id   string // id is empty except for a named user or group
+	permissions int64
+}
+
+// aclClasses are the tags in linux/posix_acl.h.
+var aclClasses = map[uint16]string{1: "user", 2: "user", 4: "group", 8: "group", 16: "mask", 32: "other"}
+
+// parseACL parses the format of linux/posix_acl_xattr.h. It returns nil for a malformed ACL.
+func parseACL(value string) (acl []aclEntry) {
+	const version, entrySize, namedUser, namedGroup = "\x02\x00\x00\x00", 8, 2, 8
+	entries, ok := strings.CutPrefix(value, version)
+	if !ok || len(entries)%entrySize != 0 {
+		return nil
+	}
+	for rest := []byte(entries); len(rest) > 0; rest = rest[entrySize:] {
+		tag := binary.LittleEndian.Uint16(rest)
+		e := aclEntry{class: aclClasses[tag], permissions: int64(rest[2] & 7)}
+		if e.class == "" {
+			return nil
+		}
+		if tag == namedUser || tag == namedGroup {
+			e.id = fmt.Sprint(binary.LittleEndian.Uint32(rest[4:]))
+		}
+		acl = append(acl, e)
+	}
+	return acl
+}
