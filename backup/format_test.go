@@ -33,18 +33,19 @@ func buildSparseTar(t *testing.T, size int64, names ...string) []byte {
 	return data.Bytes()
 }
 
+func buildTarWithAttribute(t *testing.T, name string) []byte {
+	return buildTarWithPAXRecord(t, "SCHILY.xattr."+name, "v", fileEntry("f", "x"))
+}
+
 func TestOnlyAttributesAndHolesNeedTheSecondFormat(t *testing.T) {
-	withAttribute := func(name string) []byte {
-		return buildTarWithPAXRecord(t, "SCHILY.xattr."+name, "v", fileEntry("f", "x"))
-	}
 	tests := map[string]struct {
 		tar     []byte
 		version int
 	}{
 		"plain files":    {buildTar(t, sshDir...), 1},
-		"SELinux label":  {withAttribute("security.selinux"), 1},
-		"user attribute": {withAttribute("user.k"), 2},
-		"capability":     {withAttribute("security.capability"), 2},
+		"SELinux label":  {buildTarWithAttribute(t, "security.selinux"), 1},
+		"user attribute": {buildTarWithAttribute(t, "user.k"), 2},
+		"capability":     {buildTarWithAttribute(t, "security.capability"), 2},
 		"holes":          {buildSparseTar(t, 100<<30, "image"), 2},
 	}
 	for name, tt := range tests {
@@ -90,4 +91,44 @@ func TestRestoreAndExtractOfASparseFile(t *testing.T) {
 	extracted, err := os.ReadFile(filepath.Join(dir, "image"))
 	require.NoError(t, err)
 	require.Equal(t, want, string(extracted))
+}
+
+// Version 1 accepted user attributes without listing them, and nothing else that version 2 has.
+func TestFirstFormatKeepsItsRules(t *testing.T) {
+	tests := map[string]struct {
+		tar        []byte
+		isAccepted bool
+	}{
+		"user attribute": {buildTarWithAttribute(t, "user.k"), true},
+		"capability":     {buildTarWithAttribute(t, "security.capability"), false},
+		"holes":          {buildSparseTar(t, 4096, "f"), false},
+	}
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			store := newMemoryStore()
+			m := mustCreate(t, store, tt.tar)
+			m.Version, m.Entries[0].Attributes = 1, ""
+			store.objects[prefix+manifestKey] = marshalManifest(t, m)
+
+			_, err := backup.Verify(t.Context(), store, prefix)
+
+			require.Equal(t, tt.isAccepted, err == nil, "error: %v", err)
+		})
+	}
+}
+
+func TestRestoreOfAVerifiedBackupNoticesLaterDamage(t *testing.T) {
+	store := newMemoryStore()
+	mustCreate(t, store, buildTar(t, fileEntry("f", "good")))
+	m, err := backup.Verify(t.Context(), store, prefix)
+	require.NoError(t, err)
+	store.objects[store.archiveKey(prefix)] = compressZstd(t, buildTar(t, fileEntry("f", "evil")))
+
+	_, err = backup.Restore(t.Context(), store, prefix, func(_ context.Context, r io.Reader, _ backup.Manifest) error {
+		_, err := io.ReadAll(r)
+		require.Error(t, err, "the sink must not see the end of the archive")
+		return err
+	}, backup.Verified(m))
+
+	require.ErrorIs(t, err, lifecycle.Conflict)
 }

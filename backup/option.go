@@ -20,6 +20,7 @@ type options struct {
 	allowsLink   func(Entry) bool
 	isRequested  func(Entry) bool
 	acceptSealed bool
+	verified     Manifest
 	now          time.Time
 }
 
@@ -92,6 +93,12 @@ func OnlyEntries(isRequested func(Entry) bool) Option {
 // that Verify returns then lists no entries. A wrong key is still an error.
 func AcceptSealed() Option {
 	return func(o *options) { o.acceptSealed = true }
+}
+
+// Verified lets [Restore] and [Extract] read the archive once instead of twice. m must be the
+// result of [Verify] for the same backup. The archive is still compared with m while it is read.
+func Verified(m Manifest) Option {
+	return func(o *options) { o.verified = m }
 }
 
 // AsOf sets the current time for [ApplyRetentionPolicy]. Default: the system clock.

@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"bufio"
 	"context"
 	"errors"
 	"io"
@@ -45,9 +46,12 @@ func restoreBackup(ctx context.Context, store Store, prefix string, parsed parse
 	sink func(context.Context, io.Reader, Manifest) error, o options,
 ) (Manifest, error) {
 	o.acceptSealed = false // without a key, nothing can be restored
-	m, err := verifyBackup(ctx, store, prefix, parsed, o)
-	if err != nil {
-		return Manifest{}, err
+	m := o.verified
+	if len(m.Entries) == 0 || m.Host != parsed.host || m.Run != parsed.run {
+		var err error
+		if m, err = verifyBackup(ctx, store, prefix, parsed, o); err != nil {
+			return Manifest{}, err
+		}
 	}
 
 	r, w := io.Pipe()
@@ -82,11 +86,16 @@ func sendTar(ctx context.Context, store Store, prefix string, m Manifest, o opti
 		return err
 	}
 
-	validator, err := readAndCompareArchive(ctx, store, prefix, m, o, w)
+	buffered := bufio.NewWriterSize(w, 64<<10) // each write to a pipe switches goroutines
+	validator, err := readAndCompareArchive(ctx, store, prefix, m, o, buffered)
 	if err != nil {
 		return err
 	}
+	if err := buffered.Flush(); err != nil {
+		return err
+	}
 	_ = validator.writeEndMarker() // all files were passed on; the sink may ignore the end marker
+	_ = buffered.Flush()
 	return nil
 }
 

@@ -169,7 +169,7 @@ func checkArchiveHash(m Manifest, key string, src *hashingContextReader) error {
 // checkTarHash compares the size and hash of the plain tar with the manifest. The entries were
 // compared while reading.
 func checkTarHash(m Manifest, key string, validator *tarValidator) error {
-	digest := ""
+	digest := m.SHA256
 	if validator.tarHash != nil {
 		digest = hexDigest(validator.tarHash)
 	}

@@ -12,26 +12,18 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-
-	"github.com/ncnkit/lifecycle/internal/pathtree"
 )
 
 // printChangedFiles simulates changed-files.sh.
 func (m *Machine) printChangedFiles(identityFile string, paths []string, w io.Writer) {
 	since := cmp.Or(m.files[cloudInitDisabled], m.files[identityFile], m.stampOrMachineID(), &File{})
+	fmt.Fprintln(w, "GNU tar")
 	m.printTarListing(paths, w)
 	for _, p := range paths {
 		for _, name := range m.filesChangedAfter("/"+p, since.ModTime) {
 			fmt.Fprintln(w, name)
 		}
 	}
-}
-
-// PrintTarListing prints what a tar of the paths would contain.
-func (m machineInternals) PrintTarListing(paths []string, w io.Writer) {
-	m.cluster.mu.Lock()
-	defer m.cluster.mu.Unlock()
-	m.printTarListing(paths, w)
 }
 
 // printTarListing simulates `tar --create -vvv --xattrs --quoting-style=c` (GNU tar 1.34), except
@@ -131,9 +123,8 @@ func tarMode(mode fs.FileMode) int64 {
 	return bits
 }
 
-// restoreArchive simulates restore.sh. name is the name of the temporary directories, and of the
-// list of steps.
-func (m *Machine) restoreArchive(name string, r io.Reader, stderr io.Writer) error {
+// restoreArchive simulates restore.sh. The fake file system has no attributes.
+func (m *Machine) restoreArchive(r io.Reader, stderr io.Writer) error {
 	arrived := map[string]*File{}
 	var list *File
 	archive := tar.NewReader(r)
@@ -151,8 +142,8 @@ func (m *Machine) restoreArchive(name string, r io.Reader, stderr io.Writer) err
 			return &exitError{2}
 		}
 
-		arrived[path.Clean("/"+h.Name)] = f
-		if path.Base(h.Name) == name {
+		arrived[path.Clean(h.Name)] = f
+		if h.Name == "0/steps" {
 			list = f
 		}
 	}
@@ -163,7 +154,7 @@ func (m *Machine) restoreArchive(name string, r io.Reader, stderr io.Writer) err
 
 	steps := strings.Split(strings.TrimSuffix(string(list.Data), "\n"), "\n")
 	for i := 0; i+1 < len(steps); i += 2 {
-		m.applyRestoreStep(steps[i], steps[i+1], name, arrived)
+		m.applyRestoreStep(steps[i], steps[i+1], arrived)
 	}
 	return nil
 }
@@ -185,7 +176,7 @@ func readTarEntry(h *tar.Header, content io.Reader) (f *File, err error) {
 }
 
 // applyRestoreStep simulates one step of restore.sh.
-func (m *Machine) applyRestoreStep(step, to, name string, arrived map[string]*File) {
+func (m *Machine) applyRestoreStep(step, to string, arrived map[string]*File) {
 	what, value, _ := strings.Cut(step, " ")
 	switch what {
 	case "remove":
@@ -193,10 +184,9 @@ func (m *Machine) applyRestoreStep(step, to, name string, arrived map[string]*Fi
 	case "aside":
 		m.moveAside(to, path.Join(path.Dir(to), value))
 	case "move":
-		from := path.Join(path.Dir(to), name, path.Base(to))
 		for at, f := range arrived {
-			if pathtree.IsWithin(at, from) {
-				m.files[to+at[len(from):]] = f
+			if name, ok := strings.CutPrefix(at, value+"/"); ok {
+				m.files[path.Join(to, name)] = f
 				m.changed[f] = m.cluster.clock.Now()
 			}
 		}

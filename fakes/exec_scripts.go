@@ -69,7 +69,7 @@ func (c *Cluster) simulateScript(
 		input, _ := io.ReadAll(stdin)
 		return m.writeRescueArchive(input, stdout)
 	case "ncn.restore":
-		return m.restoreArchive(cmd.Args[0], stdin, stderr)
+		return m.restoreArchive(stdin, stderr)
 	case "ncn.checksums":
 		m.printChecksums(cmd.Args[1:], stdout)
 	case "ncn.changed-files":

@@ -78,6 +78,13 @@ func (m machineInternals) RunKubeadmScript(
 	case "ncn.unsaved":
 		m.printUnsavedFiles(list, stdout)
 		return 0
+	case "ncn.checksums":
+		m.printChecksums(list, stdout)
+		return 0
+	case "ncn.changed-files":
+		identityFile, _, _ := strings.Cut(string(input), "\n")
+		m.printChangedFiles(identityFile, list[1:], stdout)
+		return 0
 	case "ncn.rescue-list":
 		m.printRescueFiles(list, stdout)
 		return 0

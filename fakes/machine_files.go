@@ -357,14 +357,6 @@ func (m machineInternals) Rename(from, to string) error {
 	return nil
 }
 
-// FilesChangedAfter returns the files and links at and under dir that were created or changed after
-// a time, as find -cnewer does.
-func (m machineInternals) FilesChangedAfter(dir string, after time.Time) []string {
-	m.cluster.mu.Lock()
-	defer m.cluster.mu.Unlock()
-	return m.filesChangedAfter(dir, after)
-}
-
 func (m *Machine) filesChangedAfter(dir string, after time.Time) []string {
 	return slices.DeleteFunc(m.filesUnder(dir), func(name string) bool {
 		f := m.files[name]

@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/ncn/internal/files"
 )
 
@@ -45,7 +44,7 @@ func (s backupSelector) selectSource(ctx context.Context, choice string, erases 
 	if choice == NoFiles || !erases {
 		return found, nil
 	}
-	_, err := backup.LoadManifest(ctx, s.backups.Store, choice, s.backups.Options...)
+	_, err := s.backups.LoadManifest(ctx, choice)
 	return found, err
 }
 

@@ -91,22 +91,30 @@ func runRm(inv *invocation) int {
 	return status
 }
 
-// runMv simulates `mv [-f] SOURCE DEST`.
+// runMv simulates `mv [-f] SOURCE… DEST`.
 func runMv(inv *invocation) int {
 	_, files, ok := inv.parseFlags("-f")
-	if !ok || len(files) != 2 {
+	if !ok || len(files) < 2 {
 		return inv.failUnsupportedArgs()
 	}
 
-	from, to := inv.absPath(files[0]), inv.absPath(files[1])
+	status := 0
+	for _, source := range files[:len(files)-1] {
+		status = max(status, inv.moveFile(source, files[len(files)-1]))
+	}
+	return status
+}
+
+func (inv *invocation) moveFile(source, target string) int {
+	from, to := inv.absPath(source), inv.absPath(target)
 	if isDir(inv.sh.machine, to) {
 		to = path.Join(to, path.Base(from))
 	}
 	if err := inv.sh.system.Rename(from, to); err != nil {
 		if errors.Is(err, syscall.ENOENT) {
-			return inv.failWithMessage(1, "cannot stat '%s': %s", files[0], errnoText(err))
+			return inv.failWithMessage(1, "cannot stat '%s': %s", source, errnoText(err))
 		}
-		return inv.failWithMessage(1, "cannot move '%s' to '%s': %s", files[0], files[1], errnoText(err))
+		return inv.failWithMessage(1, "cannot move '%s' to '%s': %s", source, target, errnoText(err))
 	}
 	return 0
 }
@@ -165,8 +173,13 @@ func runHead(inv *invocation) int {
 }
 
 // runStat simulates `stat -c %f:%u:%g FILE`: the mode as inode(7) has it, in hex, and the owner.
-// The formats %.9Y and %.9W print the modification time and the birth time.
+// The formats %.9Y and %.9W print the modification time and the birth time, and %d the device,
+// which is the same for all files.
 func runStat(inv *invocation) int {
+	if inv.argsEqual("-c", "%d", ".") {
+		inv.printf("1\n")
+		return 0
+	}
 	if len(inv.args) < 3 || inv.args[0] != "-c" || !slices.Contains([]string{"%f:%u:%g", "%.9Y", "%.9W"}, inv.args[1]) {
 		return inv.failUnsupportedArgs()
 	}
@@ -180,6 +193,9 @@ func runStat(inv *invocation) int {
 
 func printStat(inv *invocation, name string) int {
 	f, err := inv.sh.system.Lstat(inv.absPath(name))
+	if err != nil {
+		f, err = inv.sh.machine.Stat(inv.absPath(name)) // also knows the root directory
+	}
 	if err != nil {
 		return inv.failWithMessage(1, "cannot statx '%s': %s", name, errnoText(err))
 	}
@@ -224,20 +240,4 @@ func listTree(m *fakes.Machine, name string) []string {
 		return slices.Compare(strings.Split(a, "/"), strings.Split(b, "/"))
 	})
 	return files
-}
-
-// runFind simulates `find PATH ( -type f -o -type l ) -cnewer FILE`.
-func runFind(inv *invocation) int {
-	if len(inv.args) != 10 || strings.Join(inv.args[1:9], " ") != "( -type f -o -type l ) -cnewer" {
-		return inv.failUnsupportedArgs()
-	}
-
-	since, err := inv.sh.machine.Stat(inv.absPath(inv.args[9]))
-	if err != nil {
-		return inv.failWithMessage(1, "'%s': %s", inv.args[9], errnoText(err))
-	}
-	for _, name := range inv.sh.system.FilesChangedAfter(inv.absPath(inv.args[0]), since.ModTime) {
-		fmt.Fprintln(inv.out, name)
-	}
-	return 0
 }

@@ -15,24 +15,23 @@ import (
 // runTar simulates GNU tar 1.34, with only the options that the backup and restore scripts use.
 func runTar(inv *invocation) int {
 	create := []string{
-		"--create", "--file=-", "--directory=/", "--numeric-owner", "--blocking-factor=128", "--sort=name",
-		"--no-unquote", "--quoting-style=literal", "--warning=no-file-ignored", "--exclude=.lifecycle-restore-*", "--",
+		"--create", "--file=-", "--directory=/", "--numeric-owner", "--sparse", "--format=posix",
+		"--pax-option=delete=atime,delete=ctime,delete=mtime", "--xattrs", "--xattrs-include=*",
+		"--blocking-factor=128", "--sort=name", "--no-unquote", "--quoting-style=literal", "--warning=no-file-ignored",
+		"--exclude=.lifecycle-restore-*", "--verbatim-files-from", "-T", "-",
 	}
-	list := []string{
-		"--create", "--file=/dev/null", "--directory=/", "--numeric-owner", "-vvv", "--xattrs", "--xattrs-include=*",
-		"--quoting-style=c", "--no-unquote", "--warning=none", "--exclude=.lifecycle-restore-*", "--",
+	extract := []string{
+		"--extract", "--file=-", "--numeric-owner", "-p", "--acls", "--xattrs", "--xattrs-include=*",
+		"--warning=no-xattr-write", "--blocking-factor=128",
 	}
 
 	switch {
-	case len(inv.args) > len(list) && inv.argsStartWith(list...):
-		inv.sh.system.PrintTarListing(inv.args[len(list):], inv.out)
-		return 0
-	case len(inv.args) > len(create) && inv.argsStartWith(create...):
-		return inv.tarCreate(inv.args[len(create):])
+	case inv.argsEqual(create...): // no fake file has holes or attributes
+		return inv.tarCreate(inv.readStdinLines())
 	case inv.argsEqual("--version"):
 		inv.printf("tar (GNU tar) 1.34\n")
 		return 0
-	case inv.argsEqual("--extract", "--file=-", "--directory=/", "--numeric-owner", "-p"):
+	case inv.argsEqual(extract...):
 		return inv.tarExtract()
 	}
 	return inv.failUnsupportedArgs()
@@ -149,7 +148,7 @@ func (inv *invocation) extractTarMember(r io.Reader, h *tar.Header, status *int)
 		return nil
 	}
 
-	name := path.Clean("/" + h.Name)
+	name := inv.absPath("./" + h.Name)
 	f := fakes.File{Mode: h.FileInfo().Mode(), UID: h.Uid, GID: h.Gid, ModTime: h.ModTime}
 	switch h.Typeflag {
 	case tar.TypeDir:

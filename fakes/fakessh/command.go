@@ -54,8 +54,6 @@ func lookupCommand(name string) func(*invocation) int {
 		return runTail
 	case "head":
 		return runHead
-	case "find":
-		return runFind
 	case "stat":
 		return runStat
 	case "readlink":

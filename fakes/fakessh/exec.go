@@ -134,7 +134,7 @@ func (r *execRequest) run(text string) int {
 	simulated, core := kubeadm.Scripts(), ncn.Scripts()
 	for _, name := range []string{
 		"ncn.pod-files", "ncn.mounts", "ncn.mount", "ncn.volumes", "ncn.unsaved", "ncn.services", "ncn.file-users",
-		"ncn.service-states", "ncn.inhibitors", "ncn.rescue-list", "ncn.rescue",
+		"ncn.service-states", "ncn.inhibitors", "ncn.rescue-list", "ncn.rescue", "ncn.checksums", "ncn.changed-files",
 	} {
 		simulated[name] = core[name]
 	}

@@ -85,10 +85,11 @@ func TestSandboxIsolatesTheHost(t *testing.T) {
 		"function over kill": {script: "f() { cat " + canary + "; }; f", status: 1},
 		"tar out":            {script: "tar --create --file=" + mark + " /", status: 64},
 		"tar from outside": {
-			script: "tar --create --file=- --directory=/ --numeric-owner --blocking-factor=128 " +
-				"--sort=name --no-unquote " +
-				"--quoting-style=literal --warning=no-file-ignored --exclude=.lifecycle-restore-* -- " +
-				strings.TrimPrefix(canary, "/"),
+			script: "echo " + strings.TrimPrefix(canary, "/") + " | " +
+				"tar --create --file=- --directory=/ --numeric-owner --sparse --format=posix " +
+				"--pax-option=delete=atime,delete=ctime,delete=mtime --xattrs '--xattrs-include=*' " +
+				"--blocking-factor=128 --sort=name --no-unquote --quoting-style=literal --warning=no-file-ignored " +
+				"--exclude=.lifecycle-restore-* --verbatim-files-from -T -",
 			stdout: strings.Repeat("\x00", 1024),
 			status: 2,
 		},

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"net/url"
+	"strconv"
 	"strings"
 )
 
@@ -97,6 +98,33 @@ func (a Attributes) RecordsWithTextACLs() map[string]string {
 	return records
 }
 
+// ParseTextACLs returns the attributes for entries such as "default:user:7:rw-", in the order in
+// which getfacl -n prints them.
+func ParseTextACLs(entries []string) Attributes {
+	tags := map[string]uint16{"user": 1, "group": 4, "mask": 16, "other": 32} // twice that with an ID
+	values := map[string][]byte{}
+	for _, entry := range entries {
+		name := AccessACL
+		if rest, isDefault := strings.CutPrefix(entry, "default:"); isDefault {
+			name, entry = DefaultACL, rest
+		}
+		class, rest, _ := strings.Cut(entry, ":")
+		digits, rwx, _ := strings.Cut(rest, ":")
+		tag, id := tags[class], uint64(1<<32-1)
+		if n, err := strconv.ParseUint(digits, 10, 32); err == nil {
+			tag, id = 2*tag, n
+		}
+		permissions := 4*strings.Count(rwx, "r") + 2*strings.Count(rwx, "w") + strings.Count(rwx, "x")
+		values[name] = binary.LittleEndian.AppendUint64(values[name], uint64(tag)|uint64(permissions)<<16|id<<32)
+	}
+
+	all := Attributes{}
+	for name, value := range values {
+		all[name] = aclVersion + string(value)
+	}
+	return all
+}
+
 // HasValidACLs reports whether the ACLs among the attributes are well-formed.
 func (a Attributes) HasValidACLs() bool {
 	for _, name := range []string{AccessACL, DefaultACL} {
@@ -130,13 +158,15 @@ type aclEntry struct {
 	permissions int64
 }
 
+const aclVersion = "\x02\x00\x00\x00"
+
 // aclClasses are the tags in linux/posix_acl.h.
 var aclClasses = map[uint16]string{1: "user", 2: "user", 4: "group", 8: "group", 16: "mask", 32: "other"}
 
 // parseACL parses the format of linux/posix_acl_xattr.h. It returns nil for a malformed ACL.
 func parseACL(value string) (acl []aclEntry) {
-	const version, entrySize, namedUser, namedGroup = "\x02\x00\x00\x00", 8, 2, 8
-	entries, ok := strings.CutPrefix(value, version)
+	const entrySize, namedUser, namedGroup = 8, 2, 8
+	entries, ok := strings.CutPrefix(value, aclVersion)
 	if !ok || len(entries)%entrySize != 0 {
 		return nil
 	}

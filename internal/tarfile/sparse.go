@@ -239,7 +239,7 @@ func (w *Writer) Start(h Header) error {
 	}
 	extents = append(extents, make([]byte, -len(extents)&(BlockSize-1))...)
 
-	// archive/tar drops the records of sparse files, so they get their dot after it has written them.
+	// archive/tar drops the records of sparse files, so their keys get the dot afterwards.
 	stored := *h.Header
 	stored.Name, stored.Size, stored.Format = "GNUSparseFile.0/data", int64(len(extents))+h.DataSize(), tar.FormatPAX
 	stored.PAXRecords = map[string]string{

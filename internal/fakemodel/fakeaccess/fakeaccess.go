@@ -79,8 +79,6 @@ type Machine interface {
 
 	AppendToFile(name string, data []byte) error
 	CreateFile(name string, mode fs.FileMode, truncate bool) error
-	FilesChangedAfter(dir string, after time.Time) []string
-	PrintTarListing(paths []string, w io.Writer)
 	Lstat(name string) (fakes.File, error)
 	Mkdir(name string, mode fs.FileMode) error
 	Rename(from, to string) error

@@ -79,7 +79,8 @@ func (ExecFunc) SetHostKeys(context.Context, lifecycle.Node, []string) error { r
 
 func (ExecFunc) JumpHostBootIDs(context.Context) []string { return nil }
 
-// ACLRunner reports an ACL on a file, as GNU tar 1.34 does in changed-files.sh.
+// ACLRunner reports Samba's ACL, which backups do not keep, on a file, as GNU tar 1.34 does in
+// changed-files.sh.
 type ACLRunner struct {
 	lifecycle.Runner
 	File string // empty means none
@@ -87,7 +88,7 @@ type ACLRunner struct {
 
 func (r ACLRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
 	if cmd.Name == "ncn.changed-files" && r.File != "" {
-		fmt.Fprintf(cmd.Stdout, "-rw-rw----* 0/0 4 2026-01-02 03:04 %q\n  x: 44 system.posix_acl_access\n", r.File[1:])
+		fmt.Fprintf(cmd.Stdout, "-rw-rw----* 0/0 4 2026-01-02 03:04 %q\n  x: 44 security.NTACL\n", r.File[1:])
 	}
 	return r.Runner.Run(ctx, node, cmd)
 }

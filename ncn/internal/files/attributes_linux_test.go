@@ -58,7 +58,9 @@ func backUpWithAttribute(t *testing.T, box toolbox, file, name, value string) (t
 
 func TestAttributesAreNotErasedWithoutConsent(t *testing.T) {
 	box := listToolboxes(t)[0]
+	// A backup never has the first attribute. The others are set after the backup.
 	tests := []struct{ file, name, value, want string }{
+		{"data/file", "trusted.gfid", "1", `has the extended attribute "trusted.gfid"`},
 		{"data/file", "system.posix_acl_access", testACL, "has an ACL"},
 		{"data", "system.posix_acl_default", testACL, "has an ACL"},
 		{oddFile, "security.capability", testCapability, "has file capabilities"},
@@ -68,6 +70,11 @@ func TestAttributesAreNotErasedWithoutConsent(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			tr, b := backUpWithAttribute(t, box, tt.file, tt.name, tt.value)
+			if tt.name != "trusted.gfid" {
+				require.NoError(t, b.CheckReadableAndCurrent(t.Context()), "the backup has the attribute")
+				tr, b = backUpWithAttribute(t, box, "data", "user.other", "1")
+				require.NoError(t, syscall.Setxattr(tr.pathOf(tt.file), tt.name, []byte(tt.value), 0))
+			}
 			// Neither a mere prefix of the path nor another link to the file counts as consent.
 			b.MayLoseAttributes = []string{tr.pathOf("dat"), tr.pathOf("data/hard")}
 
@@ -95,7 +102,7 @@ func TestAttributesOfTheSystemAreNoLoss(t *testing.T) {
   x: 44 system.posix_acl_default
   x: 31 security.selinux
   x: 1 trusted.overlay.opaque
-`))
+`, func(attribute) bool { return false }))
 
 	require.NoError(t, syscall.Setxattr(tr.pathOf("data/file"), "user.later", nil, 0))
 	require.ErrorIs(t, b.CheckReadableAndCurrent(t.Context()), lifecycle.Precondition)

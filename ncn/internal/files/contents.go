@@ -13,6 +13,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/internal/output"
+	"github.com/ncnkit/lifecycle/internal/printable"
 	"github.com/ncnkit/lifecycle/ncn/internal/disk"
 	"github.com/ncnkit/lifecycle/ncn/internal/unsaved"
 )
@@ -90,7 +91,10 @@ func (b Backup) Precheck(ctx context.Context) error {
 		opts = append(opts, backup.AllowLinks(func(backup.Entry) bool { return true }))
 	}
 
-	if err := b.checkLosesNoAttributes(listing); err != nil {
+	if err := b.checkNoLinkBlocksRestore(listing); err != nil {
+		return err
+	}
+	if err := b.checkLosesNoAttributes(listing, attribute.canBeSaved); err != nil {
 		return err
 	}
 	headers := b.predictHeaders(paths, listing)
@@ -108,21 +112,39 @@ func (b Backup) Precheck(ctx context.Context) error {
 	return b.checkFitsDisk(entries)
 }
 
+// checkNoLinkBlocksRestore returns an error if a user's symbolic link lies above a path to restore.
+// The link may be on a kept disk, or the new system may create it again.
+func (b Backup) checkNoLinkBlocksRestore(listing string) error {
+	if !b.RestoresFromArchive() {
+		return nil
+	}
+	for line := range strings.Lines(listing) {
+		rest, isBlocked := strings.CutPrefix(line, "blocked ")
+		if !isBlocked {
+			continue
+		}
+		if dir, refusal, _ := strings.Cut(rest, "//"); !b.isOnKeptDisk(dir) {
+			return lifecycle.Precondition.Errorf("%s", printable.SanitizeLine(strings.TrimSpace(refusal), 500))
+		}
+	}
+	return nil
+}
+
 // precheckOlderSource checks the size of the earlier backup that the plan restores, if there is one
 // and its manifest lists the files.
 func (b Backup) precheckOlderSource(ctx context.Context) error {
 	if !namesBackup(b.Source) || b.Source == b.Prefix {
 		return nil
 	}
-	m, err := backup.LoadManifest(ctx, b.Store, b.Source, b.Options...)
+	m, err := b.LoadManifest(ctx, b.Source)
 	if err != nil {
 		return err
 	}
 	return b.checkFitsDisk(m.Entries)
 }
 
-// checkFitsDisk returns an error if the restored files would exceed the system disk. They can be
-// larger than the disk that they come from, because a restore expands sparse files.
+// checkFitsDisk returns an error if the restored files would exceed the system disk. Sparse
+// files count with their full size, because they can grow to it, and BusyBox's tar expands them.
 func (b Backup) checkFitsDisk(entries []backup.Entry) error {
 	var total int64
 	var largest backup.Entry

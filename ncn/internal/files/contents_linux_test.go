@@ -1,9 +1,14 @@
 package files
 
 import (
+	"archive/tar"
+	"bufio"
+	"bytes"
 	"context"
+	"io"
 	"os"
 	"os/exec"
+	"strings"
 	"syscall"
 	"testing"
 
@@ -63,4 +68,33 @@ func TestBackupThatExceedsTheSystemDiskPreventsErasing(t *testing.T) {
 			}
 		})
 	}
+}
+
+// Like some network file systems, sysfs reports no blocks for files that have data.
+func TestFileWithoutBlocksIsNotTakenForAHole(t *testing.T) {
+	const name = "sys/devices/system/cpu/online"
+	want, err := os.ReadFile("/" + name)
+	if err != nil {
+		t.Skipf("SKIPPED a file without blocks: %v", err)
+	}
+	var archive bytes.Buffer
+
+	// tar complains that the file is shorter than its size.
+	_, _ = shellRunner{shell: []string{"/bin/sh"}}.Run(t.Context(), lifecycle.Node{},
+		backupCommand([]string{name}, &archive))
+
+	in := tar.NewReader(&archive)
+	_, err = in.Next()
+	require.NoError(t, err)
+	got, err := io.ReadAll(in)
+	require.NoError(t, err)
+	require.Equal(t, want, bytes.TrimRight(got, "\x00"))
+}
+
+func TestEndlessListOfACLsIsRefused(t *testing.T) {
+	list := aclPreamble + strings.Repeat(strings.Repeat("x", 1023)+"\n", maxACLBytes/1024) + ".\n"
+
+	_, err := readACLPreamble(bufio.NewReader(strings.NewReader(list)))
+
+	require.ErrorIs(t, err, errStrayBytes)
 }

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle/internal/tarfile"
 )
 
 // GNU tar 1.34 repeats the device instead, but the format allows such a link.
@@ -46,7 +48,7 @@ func TestRepackingDoesNotHideDamage(t *testing.T) {
 
 	for name, damaged := range tests {
 		t.Run(name, func(t *testing.T) {
-			err := Backup{}.repack(tar.NewWriter(io.Discard), strings.NewReader(damaged), new(deviceFilter))
+			err := Backup{}.repack(tarfile.NewWriter(io.Discard), strings.NewReader(damaged), new(deviceFilter))
 
 			require.Error(t, err)
 		})
@@ -59,7 +61,8 @@ func TestRepackingKeepsFractionalTimes(t *testing.T) {
 	h := &tar.Header{Name: "srv/café", ModTime: modified, PAXRecords: map[string]string{"mtime": "100.9"}}
 	var archive bytes.Buffer
 
-	require.NoError(t, Backup{}.copyEntry(tar.NewWriter(&archive), h, bufio.NewReader(strings.NewReader(""))))
+	noContent := bufio.NewReader(strings.NewReader(""))
+	require.NoError(t, Backup{}.copyEntry(tarfile.NewWriter(&archive), tarfile.Header{Header: h}, noContent))
 
 	copied, err := tar.NewReader(&archive).Next()
 	require.NoError(t, err)

@@ -108,14 +108,14 @@ func (b Backup) ReadRecordedUse(ctx context.Context, source string) ([]string, e
 	if !namesBackup(source) {
 		return nil, nil
 	}
-	m, err := backup.LoadManifest(ctx, b.Store, source, b.Options...)
+	m, err := b.LoadManifest(ctx, source)
 	if isMissingOrDamaged(err) {
 		return nil, nil
 	}
 	if err != nil {
 		return nil, err
 	}
-	return slices.DeleteFunc(m.InUse, b.isOnKeptDisk), nil
+	return slices.DeleteFunc(slices.Clone(m.InUse), b.isOnKeptDisk), nil
 }
 
 // FindConsistent returns the prefix of the first backup that covers dirs (absolute paths) and was
@@ -123,7 +123,7 @@ func (b Backup) ReadRecordedUse(ctx context.Context, source string) ([]string, e
 // suggestion, so unreadable backups are skipped.
 func (b Backup) FindConsistent(ctx context.Context, prefixes, dirs []string) string {
 	for _, prefix := range prefixes {
-		m, err := backup.LoadManifest(ctx, b.Store, prefix, b.Options...)
+		m, err := backup.LoadManifest(ctx, b.Store, prefix, b.Options...) // too many to keep in memory
 		if err != nil {
 			continue
 		}

@@ -2,12 +2,13 @@ package files
 
 import (
 	"archive/tar"
+	"cmp"
 	"context"
 	"io"
 	"os"
 	"os/exec"
-	"path"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -65,19 +66,18 @@ func (r meddlingRunner) Run(ctx context.Context, node lifecycle.Node, c lifecycl
 	case c.Name != "ncn.restore":
 	case r.isLate:
 		// This member is larger than a pipe's buffer, so tar is running once it has been sent.
-		c.Stdin = io.MultiReader(strings.NewReader(largeTarMember(c.Args)), readHook(r.meddle), c.Stdin)
+		c.Stdin = io.MultiReader(strings.NewReader(largeTarMember()), readHook(r.meddle), c.Stdin)
 	default:
 		r.meddle()
 	}
 	return r.Runner.Run(ctx, node, c)
 }
 
-// largeTarMember returns a file for the last staging directory in the arguments of restore.sh.
-func largeTarMember(args []string) string {
+// largeTarMember returns a file for the first staging directory of restore.sh.
+func largeTarMember() string {
 	const size = 1 << 20
 	var member strings.Builder
-	name := path.Join(args[len(args)-1], args[0], "padding")
-	_ = tar.NewWriter(&member).WriteHeader(&tar.Header{Name: name, Size: size, Format: tar.FormatGNU})
+	_ = tar.NewWriter(&member).WriteHeader(&tar.Header{Name: "0/padding", Size: size, Format: tar.FormatGNU})
 	return member.String() + strings.Repeat("x", size)
 }
 
@@ -146,5 +146,33 @@ func TestRestoreFollowsTheLinkOfRootAboveASavedPath(t *testing.T) {
 				require.Equal(t, "777\n", r.shell(t, "stat -c %a disk/data/cache"))
 			})
 		}
+	}
+}
+
+// A user who owns a mount point can rename any staging directory on it.
+func TestRestoreOntoSeveralMounts(t *testing.T) {
+	for _, box := range listToolboxes(t) {
+		t.Run(box.name, func(t *testing.T) {
+			r := newRestoreFixture(t, box)
+			for dir, options := range map[string]string{"ssh": "mode=700", "ceph": "mode=750,uid=167"} {
+				r.shell(t, "mv "+dir+" old; mkdir "+dir)
+				if err := syscall.Mount("none", r.pathOf(dir), "tmpfs", 0, options); err != nil {
+					t.Skipf("SKIPPED several mounts: %v", err)
+				}
+				t.Cleanup(func() { require.NoError(t, syscall.Unmount(r.pathOf(dir), syscall.MNT_DETACH)) })
+			}
+			r.shell(t, "rm -r old new")
+			bin := tree{t.TempDir()} // this mv fails instead of copying to another file system
+			bin.putEntry(t, "mv", `#!/bin/sh
+				[ "$(stat -c %d "$2")" = "$(stat -c %d .)" ] && exec /bin/mv "$@"`, 0o700, 0)
+			runner := r.newRunner()
+			runner.path = bin.dir + ":" + cmp.Or(box.path, os.Getenv("PATH"))
+
+			require.NoError(t, r.runRestore(t.Context(), runner))
+
+			got, stagingDirs := r.snapshotTree(t)
+			require.Equal(t, r.saved, got)
+			require.Zero(t, stagingDirs)
+		})
 	}
 }

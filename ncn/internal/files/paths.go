@@ -4,8 +4,6 @@ import (
 	"context"
 	"path"
 	"slices"
-
-	"github.com/ncnkit/lifecycle/backup"
 )
 
 // FindAbsent returns the absolute paths that a backup did not find or did not cover. It returns
@@ -14,7 +12,7 @@ func (b Backup) FindAbsent(ctx context.Context, source string, paths []string) (
 	if !namesBackup(source) {
 		return nil, nil
 	}
-	m, err := backup.LoadManifest(ctx, b.Store, source, b.Options...)
+	m, err := b.LoadManifest(ctx, source)
 	if isMissingOrDamaged(err) {
 		return nil, nil
 	}
@@ -34,7 +32,7 @@ func (b Backup) ReadExtraPaths(ctx context.Context) (paths []string, err error) 
 	if !b.RestoresFromArchive() {
 		return nil, nil
 	}
-	m, err := backup.LoadManifest(ctx, b.Store, b.Source, b.Options...)
+	m, err := b.LoadManifest(ctx, b.Source)
 	if err != nil {
 		return nil, err
 	}

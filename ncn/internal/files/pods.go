@@ -18,6 +18,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/internal/guard"
+	"github.com/ncnkit/lifecycle/internal/tarfile"
 	"github.com/ncnkit/lifecycle/ncn/internal/staticpod"
 )
 
@@ -70,25 +71,44 @@ func (b Backup) streamArchive(ctx context.Context, paths []string, w io.Writer) 
 		return b.streamTarFromNode(ctx, paths, w)
 	}
 
-	out := tar.NewWriter(w)
-	if err := b.writeDirs(ctx, out, paths); err != nil {
+	buffered := bufio.NewWriterSize(w, copyBufferSize)
+	out := tarfile.NewWriter(buffered)
+	if err := b.writeDirs(ctx, out.Writer, paths); err != nil {
 		return tarReport{}, err
 	}
-	return b.repackTar(ctx, out, func(w io.Writer) (tarReport, error) { return b.streamTarFromNode(ctx, paths, w) })
+	write := func(w io.Writer) (tarReport, error) { return b.streamTarFromNode(ctx, paths, w) }
+	report, err := b.repackTar(ctx, out, write)
+	if err != nil {
+		return report, err
+	}
+	return report, buffered.Flush()
 }
+
+// copyBufferSize is the size of the buffers for archives, in bytes. Each write to a pipe switches
+// goroutines, and each write to a node becomes an SSH packet.
+const copyBufferSize = 64 << 10
 
 // repackTar completes out with the entries that the backup keeps from the archive that write
 // produces.
 func (b Backup) repackTar(
-	ctx context.Context, out *tar.Writer, write func(io.Writer) (tarReport, error),
+	ctx context.Context, out *tarfile.Writer, write func(io.Writer) (tarReport, error),
+) (tarReport, error) {
+	var devices deviceFilter
+	report, err := pipeTar(ctx, write, func(r io.Reader) error { return b.repack(out, r, &devices) })
+	report.devices = devices.listSkipped()
+	return report, err
+}
+
+// pipeTar passes the archive that write gets from the node to read.
+func pipeTar(
+	ctx context.Context, write func(io.Writer) (tarReport, error), read func(io.Reader) error,
 ) (tarReport, error) {
 	r, fromNode := io.Pipe()
-	var devices deviceFilter
 	var copyErr error
 	var wg sync.WaitGroup
 	defer func() { _ = fromNode.Close() }()
 	wg.Go(func() {
-		guard.Run(ctx, "packing the archive", func() error { return b.repack(out, r, &devices) }, func(err error) {
+		guard.Run(ctx, "packing the archive", func() error { return read(r) }, func(err error) {
 			copyErr = err
 			r.CloseWithError(err)
 		})
@@ -102,10 +122,12 @@ func (b Backup) repackTar(
 		return tarReport{}, lifecycle.Precondition.Errorf(
 			"the node sent a damaged archive (%v); check its tar, and that its login shell prints nothing", copyErr)
 	}
+	if errors.Is(copyErr, tarfile.ErrSparse) && !errors.Is(copyErr, err) {
+		return tarReport{}, lifecycle.Precondition.Errorf("the node's files cannot be backed up: %w", copyErr)
+	}
 	if copyErr != nil {
 		return tarReport{}, copyErr
 	}
-	report.devices = devices.listSkipped()
 	return report, err
 }
 
@@ -155,15 +177,24 @@ func (b Backup) writeDirs(ctx context.Context, out *tar.Writer, paths []string) 
 	return nil
 }
 
+// maxTarPadding is the number of bytes that may follow the end marker of an archive.
+const maxTarPadding = 1 << 20
+
 const errStrayBytes = lifecycle.Sentinel("it has stray bytes")
 
 // repack copies the entries that the backup keeps. It checks how the node's archive ends, because
 // the archive checks see only the copy.
-func (b Backup) repack(out *tar.Writer, r io.Reader, devices *deviceFilter) error {
+func (b Backup) repack(out *tarfile.Writer, r io.Reader, devices *deviceFilter) error {
+	buffered := bufio.NewReaderSize(r, copyBufferSize)
+	acls, err := readACLPreamble(buffered)
+	if err != nil {
+		return err
+	}
+
 	// tar.Reader accepts an archive that is truncated between entries, so check for the trailer.
-	const blockSize, trailerSize, maxPadding = 512, 1024, 1 << 20
-	counted := &io.LimitedReader{R: r, N: math.MaxInt64}
-	in := tar.NewReader(counted)
+	const blockSize, trailerSize = 512, 1024
+	counted := &io.LimitedReader{R: buffered, N: math.MaxInt64}
+	in := tarfile.NewReader(counted)
 	content := bufio.NewReaderSize(in, 1<<16)
 	var bytesAfterLastEntry int64
 	for {
@@ -176,8 +207,11 @@ func (b Backup) repack(out *tar.Writer, r io.Reader, devices *deviceFilter) erro
 		if err != nil {
 			return err
 		}
-		if devices.skip(h) {
+		if devices.skip(h.Header) {
 			continue
+		}
+		if acl, ok := acls[path.Clean(h.Name)]; ok && h.Typeflag != tar.TypeLink {
+			h.PAXRecords = acl.Records()
 		}
 		content.Reset(in)
 		if err := b.copyEntry(out, h, content); err != nil {
@@ -185,7 +219,7 @@ func (b Backup) repack(out *tar.Writer, r io.Reader, devices *deviceFilter) erro
 		}
 	}
 
-	padding, err := io.ReadAll(io.LimitReader(counted, maxPadding))
+	padding, err := io.ReadAll(io.LimitReader(counted, maxTarPadding))
 	if err != nil {
 		return err
 	}
@@ -194,7 +228,7 @@ func (b Backup) repack(out *tar.Writer, r io.Reader, devices *deviceFilter) erro
 	}
 	// Text that is inserted into the last file damages no header, but it changes the length.
 	isAligned := (math.MaxInt64-counted.N)%blockSize == 0
-	if !isAligned || len(padding) == maxPadding || len(bytes.Trim(padding, "\x00")) > 0 {
+	if !isAligned || len(padding) == maxTarPadding || len(bytes.Trim(padding, "\x00")) > 0 {
 		return errStrayBytes
 	}
 	return out.Close()
@@ -202,7 +236,7 @@ func (b Backup) repack(out *tar.Writer, r io.Reader, devices *deviceFilter) erro
 
 // copyEntry copies one entry unless it is withheld. It returns an error for keys that the plan does
 // not know about, such as a copy beneath a backup path.
-func (b Backup) copyEntry(out *tar.Writer, h *tar.Header, content *bufio.Reader) error {
+func (b Backup) copyEntry(out *tarfile.Writer, h tarfile.Header, content *bufio.Reader) error {
 	head, err := content.Peek(content.Size())
 	if err != nil && !errors.Is(err, io.EOF) {
 		return err
@@ -217,10 +251,13 @@ func (b Backup) copyEntry(out *tar.Writer, h *tar.Header, content *bufio.Reader)
 			"/%s has encryption keys of secrets; move it out of the backup's paths, %s",
 			h.Name, staticpod.KeysRemedy)
 	}
-	if h.Format == tar.FormatUnknown && len(h.PAXRecords) > 0 { // The writer would round the time.
-		h.Format = tar.FormatPAX
+
+	if len(h.PAXRecords) > 0 {
+		h.Format = tar.FormatPAX // The writer would round the time.
+		h.PAXRecords = h.Attributes().Records()
+		h.Xattrs = nil //nolint:staticcheck // the reader sets it, and the writer would use it
 	}
-	if err := out.WriteHeader(h); err != nil {
+	if err := out.Start(h); err != nil {
 		return err
 	}
 	_, err = io.Copy(out, content)

@@ -13,6 +13,7 @@ import (
 	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/internal/printable"
 	"github.com/ncnkit/lifecycle/internal/runenv"
+	"github.com/ncnkit/lifecycle/internal/tarfile"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/ncn/internal/unsaved"
 )
@@ -63,7 +64,7 @@ func (b Backup) createRescueCopy(ctx context.Context) error {
 
 		var paths []string
 		paths, omittedLogs = listing.Select()
-		_, err = rescue.repackTar(ctx, tar.NewWriter(w), func(w io.Writer) (tarReport, error) {
+		_, err = rescue.repackTar(ctx, tarfile.NewWriter(w), func(w io.Writer) (tarReport, error) {
 			return tarReport{}, b.streamRescueTar(ctx, paths, w)
 		})
 		return nil, err

@@ -1,14 +1,21 @@
 package files
 
 import (
+	"archive/tar"
+	"bufio"
 	"context"
 	"crypto/sha256"
+	"errors"
 	"fmt"
+	"io"
+	"path"
 	"slices"
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/internal/deadline"
+	"github.com/ncnkit/lifecycle/internal/tarfile"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 )
 
@@ -43,9 +50,23 @@ func (b Backup) statPaths(ctx context.Context, paths []string) (map[string]fileS
 // stays within the output limit, so a backup of any size can be restored.
 const statBatch = 20_000
 
-// statEntries is like statPaths, with a timeout that allows for files as large as those in m.
+// statEntries is like statPaths, with sums that can be compared with those in m, and a timeout that
+// allows for files as large as those in m.
 func (b Backup) statEntries(ctx context.Context, m backup.Manifest, paths []string) (map[string]fileStat, error) {
-	all := map[string]fileStat{}
+	isSparse := map[string]bool{}
+	for _, e := range m.Entries {
+		if e.Sparse || (e.Type == backup.Hardlink && isSparse[e.Link]) {
+			isSparse[e.Path] = true
+		}
+	}
+	all, err := b.statSparseFiles(ctx, m, slices.DeleteFunc(slices.Clone(paths), func(name string) bool {
+		return !isSparse[name]
+	}))
+	if err != nil {
+		return nil, err
+	}
+
+	paths = slices.DeleteFunc(slices.Clone(paths), func(name string) bool { return isSparse[name] })
 	for batch := range slices.Chunk(paths, statBatch) {
 		cmd := machine.ScriptCommand("ncn.checksums", machine.PrefixWithCount(batch)...)
 		listing, err := b.examineFiles(ctx, stallTimeout(m), cmd)
@@ -57,6 +78,65 @@ func (b Backup) statEntries(ctx context.Context, m backup.Manifest, paths []stri
 		}
 	}
 	return all, nil
+}
+
+// statSparseFiles reads files back from the node, because tar is the only program there that skips
+// their holes.
+func (b Backup) statSparseFiles(ctx context.Context, m backup.Manifest, paths []string) (map[string]fileStat, error) {
+	all := map[string]fileStat{}
+	if len(paths) == 0 {
+		return all, nil
+	}
+
+	isRequested := newPathSet(paths)
+	read := func(fromNode io.Reader) error {
+		r := bufio.NewReaderSize(fromNode, copyBufferSize)
+		if _, err := readACLPreamble(r); err != nil {
+			return err
+		}
+
+		const maxGrowth = 256 << 30 // bytes; a node must not send forever
+		for archive := tarfile.NewReader(io.LimitReader(r, m.Bytes+maxGrowth)); ; {
+			h, err := archive.Next()
+			if errors.Is(err, io.EOF) {
+				_, err = io.Copy(io.Discard, io.LimitReader(r, maxTarPadding))
+				return err
+			}
+			if err != nil {
+				return err
+			}
+			if name := path.Clean(h.Name); isRequested[name] {
+				if all[strings.Clone(name)], err = statTarEntry(h, archive, all); err != nil {
+					return err
+				}
+			}
+		}
+	}
+	err := deadline.Transfer(ctx, "reading the node's files", stallTimeout(m), func(ctx context.Context) error {
+		_, err := pipeTar(ctx, func(w io.Writer) (tarReport, error) { return b.streamTarFromNode(ctx, paths, w) }, read)
+		return err
+	})
+	return all, err
+}
+
+// statTarEntry returns the state of a path at which the backup has a sparse file.
+func statTarEntry(h tarfile.Header, data io.Reader, earlier map[string]fileStat) (fileStat, error) {
+	e := backup.Entry{Mode: backup.Mode(h.Mode & 0o7777), UID: h.Uid, GID: h.Gid}
+	switch h.Typeflag {
+	case tar.TypeReg:
+		sum, err := h.SparseDigest(data)
+		return newFileStat(0x8000, e, sum), err
+	case tar.TypeLink:
+		return earlier[path.Clean(h.Linkname)], nil
+	case tar.TypeDir:
+		return newFileStat(0x4000, e, "-"), nil
+	}
+	return newFileStat(0, e, "-"), nil
+}
+
+// newFileStat returns the state of an entry. kind is the file type in its mode; see inode(7).
+func newFileStat(kind uint32, e backup.Entry, sum string) fileStat {
+	return fileStat{fmt.Sprintf("%04x:%d:%d", kind|uint32(e.Mode), e.UID, e.GID), sum}
 }
 
 // addStats parses the output of checksums.sh into all. It copies only the requested entries, so
@@ -82,31 +162,19 @@ func addStats(all map[string]fileStat, paths []string, listing string) error {
 	return nil
 }
 
-// firstPathDifferingFromManifest returns the first path that differs from the manifest, or "".
-func firstPathDifferingFromManifest(m backup.Manifest, onNode map[string]fileStat) string {
-	expected := expectedStats(m)
-	for _, e := range m.Entries {
-		if onNode[e.Path] != expected[e.Path] {
-			return e.Path
-		}
-	}
-	return ""
-}
-
 // expectedStats returns what checksums.sh prints for the restored entries of a manifest.
 func expectedStats(m backup.Manifest) map[string]fileStat {
 	expected := map[string]fileStat{}
 	for _, e := range m.Entries {
-		modeAndOwner := func(kind uint32) string { return fmt.Sprintf("%x:%d:%d", kind|uint32(e.Mode), e.UID, e.GID) }
-		switch e.Type { // the type is the first digit of the mode; see inode(7)
+		switch e.Type {
 		case backup.File:
-			expected[e.Path] = fileStat{modeAndOwner(0x8000), e.SHA256}
+			expected[e.Path] = newFileStat(0x8000, e, e.SHA256)
 		case backup.Dir:
-			expected[e.Path] = fileStat{modeAndOwner(0x4000), "-"}
+			expected[e.Path] = newFileStat(0x4000, e, "-")
 		case backup.FIFO:
-			expected[e.Path] = fileStat{modeAndOwner(0x1000), "-"}
+			expected[e.Path] = newFileStat(0x1000, e, "-")
 		case backup.Symlink:
-			expected[e.Path] = fileStat{modeAndOwner(0xa000), fmt.Sprintf("%x", sha256.Sum256([]byte(e.Link)))}
+			expected[e.Path] = newFileStat(0xa000, e, fmt.Sprintf("%x", sha256.Sum256([]byte(e.Link))))
 		case backup.Hardlink:
 			expected[e.Path] = expected[e.Link]
 		}
@@ -114,11 +182,33 @@ func expectedStats(m backup.Manifest) map[string]fileStat {
 	return expected
 }
 
-// findDifferingPath returns the first path on the node that differs from the manifest, or "".
+// findDifferingPath returns the first path on the node that differs from the manifest, or "". It
+// starts with a small batch, because before a restore a difference is usually easy to find. A file
+// with an ACL may also have the mode that it gets where ACLs cannot be kept.
 func (b Backup) findDifferingPath(ctx context.Context, m backup.Manifest) (string, error) {
-	onNode, err := b.statEntries(ctx, m, manifestPaths(m))
-	if err != nil {
-		return "", err
+	const firstBatch = 200
+	paths := manifestPaths(m)
+	expected := expectedStats(m)
+	withoutACLs := expected
+	if hasAttributes(m) {
+		narrowed := backup.Manifest{Entries: slices.Clone(m.Entries)}
+		for i, e := range m.Entries {
+			narrowed.Entries[i].Mode = modeWithoutACL(e)
+		}
+		withoutACLs = expectedStats(narrowed)
 	}
-	return firstPathDifferingFromManifest(m, onNode), nil
+
+	split := min(firstBatch, len(paths))
+	for _, batch := range [][]string{paths[:split], paths[split:]} {
+		onNode, err := b.statEntries(ctx, m, batch)
+		if err != nil {
+			return "", err
+		}
+		for _, name := range batch {
+			if onNode[name] != expected[name] && onNode[name] != withoutACLs[name] {
+				return name, nil
+			}
+		}
+	}
+	return "", nil
 }

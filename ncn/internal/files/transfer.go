@@ -74,19 +74,52 @@ func (b Backup) Upload(
 func (b Backup) download(
 	ctx context.Context, sink func(context.Context, io.Reader, backup.Manifest) error,
 ) (m backup.Manifest, err error) {
-	m, err = backup.LoadManifest(ctx, b.Store, b.Source, b.Options...)
-	if err != nil && !isMissingOrDamaged(err) { // Restore returns a better error for those
+	if b.Installs { // The read-back before the wipe may be hours old.
+		runCache(ctx).Delete(verifiedKey(b.Source))
+	}
+	m, _, err = b.verifyOnce(ctx, b.Source)
+	if err != nil {
 		return m, err
 	}
+	opts := append([]backup.Option{backup.Verified(m)}, b.Options...)
 	err = deadline.Transfer(ctx, "restoring "+b.Source, stallTimeout(m), func(ctx context.Context) (err error) {
-		m, err = backup.Restore(ctx, b.Store, b.Source, sink, b.Options...)
+		m, err = backup.Restore(ctx, b.Store, b.Source, sink, opts...)
 		return err
 	})
 	return m, err
 }
 
-// verifiedKey is the key of a verifiedBackup in a run's cache: the backup's prefix.
-type verifiedKey string
+// The keys in a run's cache. Each is the prefix of a backup.
+type (
+	manifestKey string // for a loadedManifest
+	verifiedKey string // for a verifiedBackup
+	restoredKey string // exists from the verification of a restore until the step's next check
+)
+
+// runCache returns the cache of the run or plan, or an empty one.
+func runCache(ctx context.Context) *sync.Map {
+	if cache, ok := ctx.Value(runenv.CacheKey{}).(*sync.Map); ok {
+		return cache
+	}
+	return new(sync.Map)
+}
+
+// LoadManifest returns the manifest of a backup, which the caller must not change. A run loads it
+// only once, so it is no proof that the backup still exists: [Backup.ReadBack] is.
+func (b Backup) LoadManifest(ctx context.Context, prefix string) (backup.Manifest, error) {
+	cached, _ := runCache(ctx).Load(manifestKey(prefix))
+	if m, ok := cached.(loadedManifest); ok {
+		return backup.Manifest(m), nil
+	}
+	m, err := backup.LoadManifest(ctx, b.Store, prefix, b.Options...)
+	if err != nil {
+		return m, err
+	}
+	runCache(ctx).Store(manifestKey(prefix), loadedManifest(m))
+	return m, nil
+}
+
+type loadedManifest backup.Manifest
 
 type verifiedBackup struct {
 	manifest backup.Manifest
@@ -96,20 +129,23 @@ type verifiedBackup struct {
 // ReadBack verifies the backup at prefix and returns its manifest with all entries. Nothing may be
 // erased before this has succeeded (I4). A run reads the archive only once, unless the run is
 // resumed or the backup changes in the store.
-func (b Backup) ReadBack(ctx context.Context, prefix string) (m backup.Manifest, err error) {
+func (b Backup) ReadBack(ctx context.Context, prefix string) (backup.Manifest, error) {
+	m, wasCached, err := b.verifyOnce(ctx, prefix)
+	if wasCached {
+		_, err = backup.LoadManifest(ctx, b.Store, prefix, b.Options...) // the store must still allow reads
+	}
+	return m, err
+}
+
+// verifyOnce is like ReadBack, but may succeed without reading anything from the backup.
+func (b Backup) verifyOnce(ctx context.Context, prefix string) (m backup.Manifest, wasCached bool, err error) {
 	objects, err := b.Store.List(ctx, prefix+"/")
 	if err != nil {
-		return m, err
+		return m, false, err
 	}
-
-	cache, inRun := ctx.Value(runenv.CacheKey{}).(*sync.Map)
-	if !inRun {
-		cache = new(sync.Map)
-	}
-	cached, _ := cache.Load(verifiedKey(prefix))
+	cached, _ := runCache(ctx).Load(verifiedKey(prefix))
 	if known, ok := cached.(verifiedBackup); ok && slices.EqualFunc(known.objects, objects, isSameObject) {
-		_, err := backup.LoadManifest(ctx, b.Store, prefix, b.Options...) // the store must still allow reads
-		return known.manifest, err
+		return known.manifest, true, nil
 	}
 
 	err = deadline.Transfer(ctx, "verifying "+prefix, step.BackupTimeout, func(ctx context.Context) (err error) {
@@ -117,10 +153,10 @@ func (b Backup) ReadBack(ctx context.Context, prefix string) (m backup.Manifest,
 		return err
 	})
 	if err != nil {
-		return m, err
+		return m, false, err
 	}
-	cache.Store(verifiedKey(prefix), verifiedBackup{m, objects})
-	return m, nil
+	runCache(ctx).Store(verifiedKey(prefix), verifiedBackup{m, objects})
+	return m, false, nil
 }
 
 func isSameObject(a, b backup.Object) bool {
@@ -130,12 +166,12 @@ func isSameObject(a, b backup.Object) bool {
 // loadEntries returns a manifest with its entries. It reads the archive only if the backup is
 // encrypted, because the stored manifest then lists no files.
 func (b Backup) loadEntries(ctx context.Context, prefix string) (backup.Manifest, error) {
-	m, err := backup.LoadManifest(ctx, b.Store, prefix, b.Options...)
+	m, err := b.LoadManifest(ctx, prefix)
 	if lifecycle.KindOf(err) == lifecycle.NotFound {
 		return m, lifecycle.Precondition.Errorf("the backup %s is missing: %w; choose another one", prefix, err)
 	}
 	if isEncryptedAndUnread(m) {
-		return b.ReadBack(ctx, prefix)
+		m, _, err = b.verifyOnce(ctx, prefix)
 	}
 	return m, err
 }

@@ -2,11 +2,14 @@ package files
 
 import (
 	"archive/tar"
+	"bufio"
+	"bytes"
 	"context"
 	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"path"
 	"slices"
 	"strings"
@@ -17,6 +20,7 @@ import (
 	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/internal/guard"
 	"github.com/ncnkit/lifecycle/internal/stepid"
+	"github.com/ncnkit/lifecycle/internal/tarfile"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn/internal/fence"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
@@ -35,6 +39,20 @@ func (b Backup) unpackOnNode(ctx context.Context, files io.Reader, m backup.Mani
 		return err
 	}
 	plan := newUnpackPlan(m, onNode, nameAsideDirs(ctx, b.listReplacedDirs(m)))
+	if m.Version > 1 {
+		listing, err := b.scanPaths(ctx, nil)
+		if err != nil {
+			return err
+		}
+		plan.keepsAttributesAndHoles = slices.Contains(strings.Split(listing, "\n"), "GNU tar")
+	}
+	mounts, err := b.statPaths(ctx, plan.listDestinations(m))
+	if err != nil {
+		return err
+	}
+	if err := plan.placeEntries(m, mounts); err != nil {
+		return err
+	}
 
 	r, w := io.Pipe()
 	var wg sync.WaitGroup
@@ -88,94 +106,165 @@ func manifestDirsAndParents(m backup.Manifest) []string {
 	return all
 }
 
-// unpackPlan lists where restore.sh unpacks each entry of an archive, and the steps that follow.
+// unpackPlan lists where restore.sh unpacks each entry of an archive, and the steps that follow. A
+// missing directory is unpacked with its content, and then renamed into place. So is a directory in
+// asideNames, once the existing one has been given that name.
 type unpackPlan struct {
-	name         string
-	existingDirs []string          // directories that exist on the node
-	unpackDirs   []string          // existing directories in which entries are unpacked
-	newParents   []string          // unpack locations of new parent directories that the archive does not list
-	at           map[string]string // unpack location of each entry, by path; existing directories have none
-	steps        []string
+	name       string
+	onNode     map[string]fileStat // the state of manifestDirsAndParents
+	asideNames map[string]string
+	exists     map[string]bool // directories that exist on the node, and stay in place
+	isUnlisted map[string]bool // parent directories that have no entry in the manifest
+	// keepsAttributesAndHoles is true if the backup's format has them, and the node has GNU tar.
+	keepsAttributesAndHoles bool
+	hasAttributes           bool // the manifest lists some
+
+	mountDirs  []string          // a directory on each mount that gets files, by the mount's number
+	newParents []string          // unpack locations of the missing directories in isUnlisted
+	at         map[string]string // unpack location of each entry, by path; existing directories have none
+	moved      []string          // absolute paths that are renamed into place
+	steps      []string
+	dirTars    [][]byte // for each existing directory, an archive with just its attributes
 }
 
-// newUnpackPlan builds the plan from the directories that exist on the node. A missing directory is
-// unpacked in its nearest existing parent, and then renamed into place with its content. So is a
-// directory in asideNames, once the existing one has been given that name.
 func newUnpackPlan(m backup.Manifest, onNode map[string]fileStat, asideNames map[string]string) *unpackPlan {
-	u := &unpackPlan{name: unpackName + rand.Text(), existingDirs: []string{"."}, at: map[string]string{}}
-	exists, unlisted := u.findExistingDirs(m, onNode, asideNames)
-
-	var moves, finalSteps []string
-	isMoved := map[string]bool{}
-	for _, e := range m.Entries {
-		if exists[e.Path] {
-			narrow, rest := chmodAndChownSteps(e, onNode[e.Path])
-			u.steps = append(u.steps, narrow...)
-			finalSteps = append(finalSteps, rest...)
-			continue
-		}
-
-		top := e.Path // the outermost path that is missing, and is moved as a whole
-		for !exists[path.Dir(top)] {
-			top = path.Dir(top)
-		}
-		parent := path.Dir(top)
-		place := func(p string) string { return path.Join(parent, u.name, strings.TrimPrefix(p, parent+"/")) }
-		u.at[e.Path] = place(e.Path)
-		for dir := path.Dir(e.Path); dir != parent && unlisted[dir]; dir = path.Dir(dir) {
-			u.newParents = append(u.newParents, place(dir))
-		}
-
-		if isMoved[top] {
-			continue
-		}
-		isMoved[top] = true
-		u.unpackDirs = append(u.unpackDirs, parent)
-		switch old, isInTheWay := onNode[top]; {
-		case old.isDir() && asideNames[top] != "":
-			moves = append(moves, "aside "+asideNames[top], "/"+top)
-		case isInTheWay: // a file or a link occupies a directory's path
-			moves = append(moves, "remove", "/"+top)
-		}
-		moves = append(moves, "move", "/"+top)
+	u := &unpackPlan{
+		name: unpackName + rand.Text(), onNode: onNode, asideNames: asideNames, hasAttributes: hasAttributes(m),
+		exists: map[string]bool{".": true}, isUnlisted: map[string]bool{}, at: map[string]string{},
 	}
-
-	// Relabel the directories, because an interrupted restore may have created them without their
-	// SELinux labels.
-	for _, dir := range u.existingDirs[1:] {
-		finalSteps = append(finalSteps, "label", "/"+dir)
-	}
-	u.steps = slices.Concat(u.steps, moves, finalSteps)
-
-	if len(u.unpackDirs) == 0 { // the list of steps needs a directory too
-		u.unpackDirs = []string{u.existingDirs[len(u.existingDirs)-1]}
-	}
-	for _, list := range []*[]string{&u.unpackDirs, &u.newParents} {
-		slices.Sort(*list)
-		*list = slices.Compact(*list)
+	dirs := manifestDirsAndParents(m)
+	slices.SortFunc(dirs, func(a, b string) int { // parents before their children
+		return strings.Compare(strings.TrimSuffix(a, "/."), strings.TrimSuffix(b, "/."))
+	})
+	for _, dir := range dirs {
+		name, isParent := strings.CutSuffix(dir, "/.")
+		u.isUnlisted[name] = isParent
+		if onNode[dir].isDir() && u.exists[path.Dir(name)] && asideNames[name] == "" {
+			u.exists[name] = true
+		}
 	}
 	return u
 }
 
-// findExistingDirs adds the directories that stay in place to u.existingDirs, and returns them as a
-// set. unlisted is the set of parent directories that have no entry in the manifest.
-func (u *unpackPlan) findExistingDirs(
-	m backup.Manifest, onNode map[string]fileStat, asideNames map[string]string,
-) (exists, unlisted map[string]bool) {
-	exists = map[string]bool{".": true}
-	unlisted = map[string]bool{}
-	dirs := manifestDirsAndParents(m)
-	slices.Sort(dirs) // parents sort before their children
-	for _, dir := range dirs {
-		name, isParent := strings.CutSuffix(dir, "/.")
-		unlisted[name] = isParent
-		if onNode[dir].isDir() && exists[path.Dir(name)] && asideNames[name] == "" {
-			exists[name] = true
-			u.existingDirs = append(u.existingDirs, name)
+// outermostMissing returns the path that is renamed into place to restore name.
+func (u *unpackPlan) outermostMissing(name string) string {
+	for !u.exists[path.Dir(name)] {
+		name = path.Dir(name)
+	}
+	return name
+}
+
+// listDestinations returns the existing directories that get entries, in the form for which
+// checksums.sh prints the mount. It returns none if there is only one.
+func (u *unpackPlan) listDestinations(m backup.Manifest) []string {
+	dirs := map[string]bool{}
+	for _, e := range m.Entries {
+		if !u.exists[e.Path] {
+			dirs[path.Dir(u.outermostMissing(e.Path))+"/."] = true
 		}
 	}
-	return exists, unlisted
+	if len(dirs) == 1 {
+		return nil
+	}
+	return slices.Sorted(maps.Keys(dirs))
 }
+
+// moveBatch is a staged directory whose entries restore.sh renames with one command.
+type moveBatch struct {
+	dir  string
+	size int
+}
+
+// maxMoveBatch keeps that command within the limit on arguments.
+const maxMoveBatch = 200
+
+// placeEntries completes the plan. mounts has the state of listDestinations.
+func (u *unpackPlan) placeEntries(m backup.Manifest, mounts map[string]fileStat) error {
+	var narrowing, moves, finalSteps []string
+	mountNumbers := map[string]int{}
+	batches := map[string]moveBatch{} // the latest, by destination
+	staged := map[string]string{}     // unpack locations of the paths that are renamed
+	for _, e := range m.Entries {
+		if u.exists[e.Path] {
+			narrow, rest, err := u.planExistingDir(e)
+			if err != nil {
+				return err
+			}
+			narrowing = append(narrowing, narrow...)
+			finalSteps = append(finalSteps, rest...)
+			continue
+		}
+
+		top := u.outermostMissing(e.Path)
+		if parent := path.Dir(top); staged[top] == "" {
+			mount := mounts[parent+"/."].sum
+			if _, isKnown := mountNumbers[mount]; !isKnown {
+				mountNumbers[mount] = len(u.mountDirs)
+				u.mountDirs = append(u.mountDirs, parent)
+			}
+
+			clearing, batch := u.clearingSteps(top), batches[parent]
+			if batch.size%maxMoveBatch == 0 || clearing != nil {
+				batch = moveBatch{dir: fmt.Sprintf("%d/%d", mountNumbers[mount], len(moves))}
+				moves = append(append(moves, clearing...), "move "+batch.dir, "/"+parent)
+			}
+			batches[parent] = moveBatch{batch.dir, batch.size + 1}
+			staged[top] = batch.dir + "/" + path.Base(top)
+			u.moved = append(u.moved, "/"+top)
+		}
+
+		u.at[e.Path] = staged[top] + e.Path[len(top):]
+		for dir := path.Dir(e.Path); !u.exists[dir] && u.isUnlisted[dir]; dir = path.Dir(dir) {
+			u.newParents = append(u.newParents, staged[top]+dir[len(top):])
+		}
+	}
+
+	u.steps = slices.Concat(narrowing, moves, finalSteps)
+	if len(u.mountDirs) == 0 { // the list of steps needs a directory too
+		u.mountDirs = []string{slices.Max(slices.Collect(maps.Keys(u.exists)))}
+	}
+	slices.Sort(u.newParents)
+	u.newParents = slices.Compact(u.newParents)
+	return nil
+}
+
+// clearingSteps returns the steps that make room for a directory, or nil.
+func (u *unpackPlan) clearingSteps(name string) []string {
+	switch old, isInTheWay := u.onNode[name]; {
+	case old.isDir() && u.asideNames[name] != "":
+		return []string{"aside " + u.asideNames[name], "/" + name}
+	case isInTheWay: // a file or a link occupies a directory's path
+		return []string{"remove", "/" + name}
+	}
+	return nil
+}
+
+// planExistingDir returns the steps of chmodAndChownSteps, and one that sets the directory's
+// attributes and removes any other ACL.
+func (u *unpackPlan) planExistingDir(e backup.Entry) (narrow, rest []string, err error) {
+	e.Mode = modeWithoutACL(e)
+	narrow, rest = chmodAndChownSteps(e, u.onNode[e.Path])
+	if !u.keepsAttributesAndHoles {
+		return narrow, rest, nil
+	}
+
+	var archive bytes.Buffer
+	out := tar.NewWriter(&archive)
+	if err := out.WriteHeader(&tar.Header{
+		Typeflag: tar.TypeDir, Name: "./", Mode: int64(e.Mode), Uid: e.UID, Gid: e.GID, ModTime: time.Now(),
+		PAXRecords: tarfile.DecodeAttributes(e.Attributes).RecordsWithTextACLs(),
+	}); err != nil {
+		return nil, nil, err
+	}
+	if err := out.Close(); err != nil {
+		return nil, nil, err
+	}
+	rest = append(rest, "attributes "+dirTarName(len(u.dirTars)), "/"+e.Path)
+	u.dirTars = append(u.dirTars, archive.Bytes())
+	return narrow, rest, nil
+}
+
+func dirTarName(i int) string { return fmt.Sprintf("0/%d.tar", i) }
 
 // chmodAndChownSteps returns the steps that set a directory's mode and owner. The steps in narrow
 // only remove permissions, and run before files are moved in, so that the directory is never more
@@ -202,14 +291,15 @@ func chmodAndChownSteps(e backup.Entry, has fileStat) (narrow, rest []string) {
 }
 
 func (u *unpackPlan) scriptArgs() []string {
-	return slices.Concat([]string{u.name}, machine.PrefixWithCount(u.existingDirs),
-		machine.PrefixWithCount(u.unpackDirs))
+	return slices.Concat([]string{u.name}, machine.PrefixWithCount(slices.Sorted(maps.Keys(u.exists))),
+		machine.PrefixWithCount(u.mountDirs))
 }
 
 // writeArchive writes the archive for restore.sh: first the entries of r, renamed to their unpack
 // locations, and then, only if r ended without an error, the list of steps.
 func (u *unpackPlan) writeArchive(w io.Writer, r io.Reader) error {
-	in, out := tar.NewReader(r), tar.NewWriter(w)
+	buffered := bufio.NewWriterSize(w, copyBufferSize)
+	in, out := tarfile.NewReader(r), tarfile.NewWriter(buffered)
 	for _, dir := range u.newParents {
 		if err := out.WriteHeader(&tar.Header{
 			Typeflag: tar.TypeDir, Name: dir + "/", Mode: 0o755, ModTime: time.Now(), Format: tar.FormatGNU,
@@ -218,6 +308,7 @@ func (u *unpackPlan) writeArchive(w io.Writer, r io.Reader) error {
 		}
 	}
 
+	content := bufio.NewReaderSize(in, copyBufferSize) // io.Copy would allocate a buffer per file
 	for {
 		h, err := in.Next()
 		if errors.Is(err, io.EOF) {
@@ -226,7 +317,8 @@ func (u *unpackPlan) writeArchive(w io.Writer, r io.Reader) error {
 		if err != nil {
 			return err
 		}
-		if err := u.writeEntry(out, h, in); err != nil {
+		content.Reset(in)
+		if err := u.writeEntry(out, h, content); err != nil {
 			return err
 		}
 	}
@@ -234,40 +326,90 @@ func (u *unpackPlan) writeArchive(w io.Writer, r io.Reader) error {
 		return err
 	}
 
-	list := strings.Join(u.steps, "\n") + "\n"
-	h := &tar.Header{
-		Typeflag: tar.TypeReg, Name: path.Join(u.unpackDirs[0], u.name, u.name), Mode: 0o600, Size: int64(len(list)),
-		ModTime: time.Now(), Format: tar.FormatGNU,
-	}
-	if err := out.WriteHeader(h); err != nil {
+	if err := u.writeInstructions(out.Writer); err != nil {
 		return err
 	}
-	if _, err := io.WriteString(out, list); err != nil {
+	if err := out.Close(); err != nil {
 		return err
 	}
-	return out.Close()
+	return buffered.Flush()
 }
 
-// writeEntry writes one entry in a form that every tar supports: busybox ignores the names in pax
-// headers.
-func (u *unpackPlan) writeEntry(out *tar.Writer, h *tar.Header, content io.Reader) error {
+// writeInstructions writes the files that restore.sh reads. The list of steps comes last.
+func (u *unpackPlan) writeInstructions(out *tar.Writer) error {
+	type file struct {
+		name string
+		data []byte
+	}
+	var files []file
+	for i, data := range u.dirTars {
+		files = append(files, file{dirTarName(i), data})
+	}
+
+	// An interrupted restore may have created directories without their SELinux labels.
+	var existing []string
+	for _, dir := range slices.Sorted(maps.Keys(u.exists)) {
+		if dir != "." {
+			existing = append(existing, "/"+dir)
+		}
+	}
+	files = append(files, file{"0/existing", joinLines(existing)}, file{"0/moved", joinLines(u.moved)},
+		file{"0/steps", joinLines(u.steps)})
+
+	for _, f := range files {
+		if err := out.WriteHeader(&tar.Header{
+			Typeflag: tar.TypeReg, Name: f.name, Mode: 0o600, Size: int64(len(f.data)), Format: tar.FormatGNU,
+		}); err != nil {
+			return err
+		}
+		if _, err := out.Write(f.data); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func joinLines(lines []string) (text []byte) {
+	for _, line := range lines {
+		text = append(append(text, line...), '\n')
+	}
+	return text
+}
+
+// writeEntry writes one entry. Only GNU tar gets pax headers, because BusyBox ignores their names.
+// The mode is safe without the ACL, which then widens it if the file system supports ACLs.
+func (u *unpackPlan) writeEntry(out *tarfile.Writer, h tarfile.Header, content io.Reader) error {
 	name, moved := u.at[path.Clean(h.Name)]
 	if !moved {
 		return nil
 	}
-	to := &tar.Header{
+	attributes := h.Attributes()
+	to := tarfile.Header{Header: &tar.Header{
 		Typeflag: h.Typeflag, Name: name, Linkname: h.Linkname, Size: h.Size, Mode: h.Mode, Uid: h.Uid, Gid: h.Gid,
 		ModTime: h.ModTime,
 		Format:  tar.FormatGNU,
-	}
+	}}
 	switch h.Typeflag {
 	case tar.TypeDir:
 		to.Name += "/"
 	case tar.TypeLink:
 		to.Linkname = u.at[path.Clean(h.Linkname)]
 	}
-	if err := out.WriteHeader(to); err != nil {
+	if u.hasAttributes && attributes != nil {
+		to.Mode = attributes.ModeWithoutACL(h.Mode)
+	}
+	if u.keepsAttributesAndHoles {
+		to.Extents = h.Extents
+		if attributes != nil {
+			to.Format, to.PAXRecords = tar.FormatPAX, attributes.RecordsWithTextACLs()
+		}
+	}
+
+	if err := out.Start(to); err != nil {
 		return err
+	}
+	if h.Extents != nil && to.Extents == nil {
+		return h.Expand(out, content)
 	}
 	_, err := io.Copy(out, content)
 	return err

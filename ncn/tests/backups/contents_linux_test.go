@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -23,8 +24,10 @@ import (
 type realVolume struct {
 	lifecycle.Runner
 	t       *testing.T
-	dir     string // contains the volume, "data", and stands for the erased disk
-	planted string // a path that the node adds to its backup
+	dir     string   // contains the volume, "data", and stands for the erased disk
+	planted string   // a path that the node adds to its backup
+	saved   string   // the backed-up path, beneath dir
+	env     []string // of the scripts; nil is that of the test
 }
 
 func skipUnlessRoot(t *testing.T) {
@@ -42,7 +45,7 @@ func addRealVolume(t *testing.T, n *rig.KubeadmNode, fill string) *realVolume {
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, os.RemoveAll(dir)) })
 
-	v := &realVolume{Runner: n.Site.Exec, t: t, dir: dir}
+	v := &realVolume{Runner: n.Site.Exec, t: t, dir: dir, saved: "data"}
 	v.sh("touch -d 2020-01-01 installed; mkdir data; cd data; " + fill)
 	n.Site.Exec = v
 	rig.SetBackupPaths(n.Site, dir+"/data")
@@ -58,12 +61,14 @@ func (v *realVolume) sh(script string) string {
 }
 
 func (v *realVolume) Run(ctx context.Context, node lifecycle.Node, c lifecycle.Command) (lifecycle.Result, error) {
-	data := v.dir[1:] + "/data" // the only path, because /root/.ssh is that of this machine
+	data := v.dir[1:] + "/" + v.saved // the only path, because /root/.ssh is that of this machine
 	switch c.Name {
 	case "ncn.changed-files":
 		c.Args = []string{v.dir + "/installed", "1", data}
 	case "ncn.backup":
-		c.Args = []string{"1", data}
+		if !strings.HasPrefix(c.Args[1], data+"/") { // a restore names single files
+			c.Args = []string{"1", data}
+		}
 		if v.planted != "" {
 			c.Args = []string{"2", data, v.planted[1:]}
 		}
@@ -74,7 +79,7 @@ func (v *realVolume) Run(ctx context.Context, node lifecycle.Node, c lifecycle.C
 
 	var stderr bytes.Buffer
 	cmd := exec.CommandContext(ctx, "/bin/sh", "-c", c.Script)
-	cmd.Stdout, cmd.Stderr = c.Stdout, &stderr
+	cmd.Env, cmd.Stdout, cmd.Stderr = v.env, c.Stdout, &stderr
 	cmd.Stdin = strings.NewReader(strings.Join(c.Args, "\n") + "\n")
 	if c.Stdin != nil {
 		cmd.Stdin = io.MultiReader(cmd.Stdin, c.Stdin)
@@ -169,7 +174,18 @@ func TestACLIsKeptOrRefusedBeforeTheDrain(t *testing.T) {
 
 	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		volume := addRealVolume(t, n, "touch f; setfacl -m u:7:r f")
-		requireFileRefusedEarly(n, "data/f has an ACL")
+
+		require.NoError(t, n.Rebuild())
+
+		require.Contains(t, volume.sh("getfacl -n data/f"), "user:7:r--")
+	})
+
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		volume := addRealVolume(t, n, "touch f")
+		if err := syscall.Setxattr(volume.dir+"/data/f", "trusted.gfid", []byte("1"), 0); err != nil {
+			t.Skipf("SKIPPED trusted attributes: %v", err)
+		}
+		requireFileRefusedEarly(n, `data/f has the extended attribute "trusted.gfid"`)
 
 		require.NoError(t, n.Rebuild(ncn.Accept("attributes:"+volume.dir+"/data", rig.Reason)))
 	})

@@ -1,34 +1,53 @@
 # Writes a tar archive of the given paths to standard output, and lists missing paths on standard error. Changes
-# nothing.
+# nothing. If the node's tar cannot store ACLs, the output of getfacl precedes the archive.
 # Arguments: the number of paths, then the paths, relative to /.
-set -eu
+set -euf
 LC_ALL=C # names are bytes, in any encoding
 export LC_ALL
-IFS= read -r count
-set --
-while [ "$count" -gt 0 ]; do
-  IFS= read -r path
-  count=$((count - 1))
-  if [ -e "/$path" ] || [ -L "/$path" ]; then
-    for kept in "$@"; do
-      case $path in
-      "$kept"/*) continue 2 ;; # tar would store it twice
-      esac
-    done
-    set -- "$@" "$path"
-  else
-    printf 'absent %s\n' "$path" >&2
-  fi
-done
-if [ "$#" -eq 0 ]; then # write an empty archive, because no output at all would look truncated
+IFS='
+'
+list_paths() { # a restore may save more files than fit on a command line
+  set -- # the directories so far
+  for path in $requested; do
+    if [ -e "/$path" ] || [ -L "/$path" ]; then
+      for kept in "$@"; do
+        case $path in
+        "$kept"/*) continue 2 ;; # tar would store it twice
+        esac
+      done
+      [ ! -d "/$path" ] || set -- "$@" "$path"
+      printf '%s\n' "$path"
+    else
+      printf 'absent %s\n' "$path" >&2
+    fi
+  done
+}
+# With --sparse, tar takes a file without blocks for one hole, and does not read it. Some network and FUSE file systems
+# report no blocks for any file.
+has_data_without_blocks() {
+  printf '/%s\n' $paths | tr '\n' '\0' | xargs -0 sh -c 'find "$@" -type f -size +0 -printf "%b %p\0"' sh |
+    sed -zn 's/^0 //p' | xargs -0 -r head -qc 4096 | tr -d '\0' | grep -q ''
+}
+read -r count
+requested=$(cat)
+paths=$(list_paths)
+if [ -z "$paths" ]; then # write an empty archive, because no output at all would look truncated
   exec head -c 1024 /dev/zero
 fi
+set -- --create --file=- --directory=/ --numeric-owner
+case $(tar --version) in
+*GNU*) ;;
+*)
+  acls=$(getfacl -RPsnpE $(printf '/%s\n' $paths) 2>/dev/null) || :
+  [ -z "$acls" ] || printf 'ACLs of the archive\n%s\n\n.\n' "$acls"
+  exec tar "$@" -- $paths # BusyBox may lack -T
+  ;;
+esac
+has_data_without_blocks 2>/dev/null || set -- "$@" --sparse
 # Suppress the warnings about skipped sockets: only the end of a long output is kept, and the list of missing paths
 # comes first. Exclude leftovers from a killed restore. 64 KiB records fill the pipe to sshd in one write.
 # The caller reads the names of changed files from the warnings, so do not quote them.
-case $(tar --version) in
-*GNU*) set -- --blocking-factor=128 --sort=name --no-unquote --quoting-style=literal --warning=no-file-ignored \
-  '--exclude=.lifecycle-restore-*' -- "$@" ;;
-*) set -- -- "$@" ;;
-esac
-exec tar --create --file=- --directory=/ --numeric-owner "$@"
+# Without times among its pax records, an ordinary file needs one block for its header instead of three.
+printf '%s\n' "$paths" | tar "$@" --format=posix --pax-option=delete=atime,delete=ctime,delete=mtime \
+  --xattrs '--xattrs-include=*' --blocking-factor=128 --sort=name --no-unquote --quoting-style=literal \
+  --warning=no-file-ignored '--exclude=.lifecycle-restore-*' --verbatim-files-from -T -

@@ -1,15 +1,19 @@
 # Lists what a backup of the given paths would contain, and then prints the files and links that were created or changed
 # after the first boot of this installation. Reads no content, and changes nothing.
 # The listing needs GNU tar. It has tar's line for each entry, followed by "  x: SIZE NAME" for each extended attribute.
-# "unlisted PATH" means that tar has failed.
+# "unlisted PATH" means that tar has failed. "GNU tar" precedes the listing, even an empty one. "blocked DIR//MESSAGE"
+# means that a restore would refuse a symbolic link on the way to DIR, the parent of one of the paths.
 # Arguments: the identity file or an empty line, the number of paths, then the paths, relative to /.
-set -eu
+set -euf
 LC_ALL=C
 export LC_ALL
+IFS='
+'
+. enter.sh
 list() { # for an archive in /dev/null, tar reads no content; its status is 1 if a file changes meanwhile
-  tar --create --file=/dev/null --directory=/ --numeric-owner -vvv --xattrs '--xattrs-include=*' \
-    --quoting-style=c --no-unquote --warning=none '--exclude=.lifecycle-restore-*' -- "$@" ||
-    [ $? -eq 1 ] || printf '\nunlisted %s\n' "$@"
+  printf '%s\n' "$paths" | tar --create --file=/dev/null --directory=/ --numeric-owner -vvv --xattrs \
+    '--xattrs-include=*' --quoting-style=c --no-unquote --warning=none '--exclude=.lifecycle-restore-*' \
+    --verbatim-files-from -T - || [ $? -eq 1 ] || printf '\nunlisted %s\n' $paths
 }
 IFS= read -r identity
 since=/etc/cloud/cloud-init.disabled # CSM writes this file at the end of the first boot
@@ -19,18 +23,21 @@ if [ -z "$identity" ]; then
   [ -e "$since" ] || since=/etc/machine-id
 fi
 IFS= read -r count
-set --
-while [ "$count" -gt 0 ]; do
-  IFS= read -r path
-  count=$((count - 1))
-  if [ -e "/$path" ] || [ -L "/$path" ]; then
-    set -- "$@" "$path"
-  fi
+paths=$(for path in $(cat); do
+  if [ -e "/$path" ] || [ -L "/$path" ]; then printf '%s\n' "$path"; fi
+done)
+for dir in $(printf '/%s\n' $paths | sed 's|/[^/]*$||' | uniq); do
+  refusal=$(enter "$dir" 2>&1) || printf 'blocked %s//%s\n' "$dir" "$refusal"
 done
-[ $# -gt 0 ] || exit 0
 case $(tar --version) in
-*GNU*) list "$@" ;; # one run for all paths, so that tar sees the hard links between them
+*GNU*)
+  echo 'GNU tar'
+  [ -z "$paths" ] || list # one run for all paths, so that tar sees the hard links between them
+  ;;
 esac
-for path in "$@"; do
-  find "/$path" '(' -type f -o -type l ')' -cnewer "$since"
-done
+[ -n "$paths" ] || exit 0
+if find / -prune -cnewer / >/dev/null 2>&1; then
+  printf '/%s\0' $paths | xargs -0 sh -c 'find "$@" "(" -type f -o -type l ")" -cnewer "$0"' "$since"
+else # BusyBox cannot compare those times, so every file may have changed
+  printf '/%s\0' $paths | xargs -0 sh -c 'find "$@" -type f -o -type l' sh
+fi

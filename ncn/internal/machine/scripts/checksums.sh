@@ -1,61 +1,45 @@
 # Prints one line per file: its mode and owner ("absent" if it does not exist), the SHA-256 sum of its content or
-# symlink target, and its path. Changes nothing.
+# symlink target, and its path. For a path that ends in "/.", the device and the mount replace the sum. Changes nothing.
 # Arguments: the number of paths, then the paths, relative to /.
-set -eu
+set -euf
 LC_ALL=C # names are bytes, in any encoding
 export LC_ALL
-nl='
+IFS='
 '
+. enter.sh
 print_one() {
-  what=$(stat -c %f:%u:%g "$1" 2>/dev/null) || what=absent
-  if [ -L "$1" ]; then
-    sum=$(readlink -n "$1" | sha256sum)
-  elif [ -f "$1" ]; then
-    sum=$(sha256sum <"$1")
-  else
-    sum=-
+  if [ ! -e "$1" ] && [ ! -L "$1" ]; then
+    printf 'absent - %s\n' "${1#/}"
+    return
   fi
-  printf '%s %s %s\n' "$what" "${sum%% *}" "${1#/}"
+  what=$(stat -c '%f:%u:%g %d' "$1" 2>/dev/null) || what=absent
+  case $what:$1 in
+  a???:*) sum=$(readlink -n "$1" | sha256sum) ;;
+  8*) sum=$(sha256sum <"$1") || return ;;
+  4*/.) sum=${what#* }@$(print_mount_id "$1") ;;
+  *) sum=- ;;
+  esac
+  printf '%s %s %s\n' "${what% *}" "${sum%% *}" "${1#/}"
 }
-sum_regular_files() { # the first digit of a mode is the type: inode(7)
-  for what in $modes; do
-    case $what in 8*) set -- "$@" "$1" ;; esac
-    shift
-  done
-  [ $# -eq 0 ] || sha256sum "$@"
-}
-print_batch() { # a volume has too many files to start processes for each one
-  [ $# -gt 0 ] || return 0
-  if modes=$(stat -c %f:%u:%g "$@" 2>/dev/null) && sums=$(sum_regular_files "$@" 2>/dev/null); then
-    for what in $modes; do
-      case $what in
-      8*)
-        sum=${sums%% *}
-        sums=${sums#*"$nl"}
-        printf '%s %s %s\n' "$what" "${sum#[!0-9a-f]}" "${1#/}" # a backslash marks an escaped name
-        ;;
-      a*) print_one "$1" ;;
-      *) printf '%s - %s\n' "$what" "${1#/}" ;;
-      esac
-      shift
-    done
-  else # a file has vanished, or cannot be read
-    for file in "$@"; do print_one "$file"; done
-  fi
-}
-IFS= read -r count
-set --
-while [ "$count" -gt 0 ]; do
-  IFS= read -r path
-  count=$((count - 1))
-  if [ -e "/$path" ] || [ -L "/$path" ]; then
-    set -- "$@" "/$path"
-    [ $# -eq 50 ] || continue
-    print_batch "$@"
-  else
-    print_batch "$@"
-    printf 'absent - %s\n' "$path"
-  fi
-  set --
-done
-print_batch "$@"
+for_each() { tr '\n' '\0' | xargs -0 -r "$@" 2>/dev/null || :; } # a volume has too many files for a process each
+read -r count
+paths=$(sed 's|^|/|')
+[ "$count" -gt 0 ] || exit 0
+set -- sha256sum
+# OpenSSL uses the processor's SHA instructions, and is then four times as fast.
+case $(openssl dgst -sha256 -r </dev/null 2>/dev/null) in e3b0c442*) set -- openssl dgst -sha256 -r ;; esac
+modes=$(printf '%s\n' "$paths" | for_each stat -c '%f:%u:%g %n') # the first digit is the type: inode(7)
+sums=$(printf '%s\n' "$modes" | sed -n 's/^8[^ ]* //p' | for_each "$@")
+# A line starts with "?" if the file needs a look of its own: it is a link, is missing, or its name was escaped.
+lines=$(printf '%s\n' "$modes" "$sums" "$paths" | awk '
+  { at = index($0, "/"); path = substr($0, at) }
+  at > 1 { if ($1 ~ /:/) mode[path] = $1; else if (path !~ /\\/) sum[path] = $1 }
+  at == 1 {
+    if (path in mode && path in sum) print mode[path], sum[path], substr(path, 2)
+    else if (!(path in mode) || mode[path] ~ /^[8a]/ || path ~ /\/\.$/) print "?" path
+    else print mode[path], "-", substr(path, 2)
+  }')
+lines=$(for line in $lines; do
+  case $line in '?'*) print_one "${line#?}" || exit ;; *) printf '%s\n' "$line" ;; esac
+done)
+printf '%s\n' "$lines" # in few writes, because each becomes an SSH packet

@@ -1,123 +1,137 @@
 # Restores files from an archive. If the script is killed at any point, each file is either the old or the new version:
-# files are unpacked into root-only staging directories next to their destinations, and are renamed only after all of
-# them have been synced to disk.
+# files are unpacked into one root-only staging directory per mount, and are renamed only after all of them have been
+# synced to disk.
 # Arguments:
-#   the name of the staging directories, which begins with ".lifecycle-restore-"
+#   how the names of the staging directories begin, which is with ".lifecycle-restore-"
 #   the number of directories that a killed restore may have used, then their paths, relative to /
-#   the number of directories that this restore uses, then their paths
-# A tar archive follows on standard input. Its last member, NAME/NAME in the first of this restore's directories, lists
-# the steps, two lines each: the operation and an absolute path. If that list is missing, nothing is changed.
+#   the number of mounts, then a directory on each
+# A tar archive follows on standard input. The name of each member starts with the number of its mount, from 0. The last
+# member, 0/steps, has two lines per step: the operation and an absolute path. If it is missing, nothing is changed.
 set -eu
 LC_ALL=C # names are bytes, in any encoding
 export LC_ALL
 umask 077
-# A user who can write to a directory can replace a subdirectory with a symbolic link at any time. So each step changes
-# to its directory first, and then uses only relative names.
-refuse_link() {
-  printf '%s is a symbolic link that a restore does not follow; %s, and restore again\n' "$1" "$2" >&2
-  exit 65
-}
-is_trusted_link() { # root owns the link, or only root can write to the current directory
-  case $(stat -c %f:%u:%g "./$1") in *:0:*) return 0 ;; esac
-  case $(stat -c %f:%u:%g .) in *[02468ace][014589cd]:0:*) return 0 ;; esac # the mode is hexadecimal
-  return 1
-}
-descend() { # changes to a subdirectory that is not a link
-  expected=${PWD%/}/$1
-  [ -L "$1" ] || cd -P "./$1"
-  [ "$PWD" = "$expected" ] || [ "$1" = . ] || refuse_link "$expected" 'check who has created it'
-}
-enter() { # changes to an absolute path, and follows only trusted links, one component at a time
-  cd /
-  rest=$1/
-  while [ -n "$rest" ]; do
-    part=${rest%%/*} rest=${rest#*/}
-    if [ -z "$part" ]; then
-      continue
-    elif [ "$part" = .. ]; then
-      cd -P ..
-    elif [ ! -L "$part" ]; then
-      descend "$part"
-    elif is_trusted_link "$part"; then
-      [ -d "./$part" ] || refuse_link "${PWD%/}/$part" 'make it lead to a directory' # also ends a loop of links
-      rest=$(readlink -n "./$part")/$rest
-      case $rest in /*) cd / ;; esac
-    else
-      refuse_link "${PWD%/}/$part" 'remove it or give it to root with chown -h'
-    fi
+. enter.sh
+remove_leftovers() {
+  for left in .lifecycle-restore-*; do
+    case $left in "$name"*) ;; *) [ ! -e "$left" ] || rm -rf "./$left" ;; esac
   done
 }
+print_mount() { printf '%s@%s' "$(stat -c %d .)" "$(print_mount_id .)"; } # btrfs subvolumes differ in the device
+# Sets $place to the nearest directory at or above the current one that is on its mount, and whose whole path only root
+# can change. There is none if a user owns the mount point.
+find_place() {
+  mount=$(print_mount) below=${PWD#/}/ place=
+  cd /
+  while :; do
+    if is_root_only; then
+      [ "$(print_mount)" != "$mount" ] || place=$PWD
+    else # in a sticky directory of root's, such as /tmp, users cannot rename root's entries
+      case $(stat -c %f:%u:%g .) in 4[2367abef]??:0:*) place= ;; *) break ;; esac
+    fi
+    [ -n "${below%%/*}" ] || break
+    descend "${below%%/*}"
+    below=${below#*/}
+  done
+}
+# Creates the staging directory for mount $1 near directory $2. Sets $staging to a path to it that no user can redirect.
+create_staging() {
+  enter "$2"
+  find_place
+  enter "${place:-$2}"
+  remove_leftovers
+  mkdir "$name-$1"
+  descend "$name-$1"
+  case $(stat -c %f:%u:%g .) in *:0:*) ;; *) refuse_link "$PWD" 'check who has replaced it' ;; esac
+  staging=$PWD
+  if [ -z "$place" ]; then # the directory can be renamed, so a process stays in it
+    while kill -0 $$; do (cd / && sleep 1); done </dev/null >/dev/null 2>&1 &
+    holders="$holders $!" staging=/proc/$!/cwd
+  fi
+  stagings=$stagings$staging/$1$nl$PWD$nl
+  chmod 00700 . # five digits clear the set-group-ID bit, which unpacked files must not inherit
+  [ -n "$is_gnu" ] || setfacl -k . 2>/dev/null || : # nor an ACL, which GNU tar removes by itself
+  mkdir "$1"
+  [ -n "$place" ] || [ "$staging" -ef . ] || refuse_link "$staging" 'mount /proc'
+}
+clean_up() {
+  set -f
+  IFS=$nl
+  cd /
+  [ -z "$stagings" ] || rm -rf $stagings
+  unset IFS
+  [ -z "$holders" ] || kill $holders
+}
+sync_all() { # without -f, sync would wait for every file system, including those on dead servers
+  for staged in "$first"/*; do sync -f "$staged/."; done
+}
+extract() { # GNU tar only warns if the file system has no ACLs or attributes; the caller checks them
+  [ -z "$is_gnu" ] || set -- --acls --xattrs '--xattrs-include=*' --warning=no-xattr-write --blocking-factor=128 "$@"
+  tar --extract --file=- --numeric-owner -p "$@"
+}
+move_here() { # with one process for all entries of a staged directory
+  from=$1
+  set --
+  for file in "$from"/* "$from"/.[!.]* "$from"/..?*; do
+    [ -e "$file" ] || [ -L "$file" ] || continue
+    [ ! "$file" -ef "./${file##*/}" ] || rm -f "./${file##*/}" # mv refuses to replace a file with a link to it
+    set -- "$@" "$file"
+  done
+  # The files get the label that they would have inherited here, such as the container_file_t of a volume.
+  [ -z "$has_selinux" ] || chcon -R -h --reference=. "$@" 2>/dev/null || :
+  mv -f "$@" ./
+}
+nl='
+'
+stagings= holders= is_gnu= has_selinux=
+case $(tar --version) in *GNU*) is_gnu=yes ;; esac
+[ ! -e /sys/fs/selinux/enforce ] || has_selinux=yes
+trap clean_up EXIT
+
 IFS= read -r name
 IFS= read -r count
 while [ "$count" -gt 0 ]; do
   IFS= read -r dir
   count=$((count - 1))
   enter "/$dir"
-  for left in .lifecycle-restore-*; do
-    [ ! -e "$left" ] || rm -rf "$left"
-  done
+  remove_leftovers
 done
 IFS= read -r count
-list=
-while [ "$count" -gt 0 ]; do
+number=0
+set --
+while [ "$number" -lt "$count" ]; do
   IFS= read -r dir
-  count=$((count - 1))
-  enter "/$dir"
-  mkdir "$name"
-  descend "$name"
-  chmod 00700 . # five digits clear the set-group-ID bit, which unpacked files must not inherit
-  list=${list:-/$dir/$name/$name}
-  printf '%s\n' "/$dir/$name" >>"$list.dirs"
+  create_staging "$number" "/$dir"
+  if [ "$number" -eq 0 ]; then first=$staging; else ln -s "$staging/$number" "$first/$number"; fi
+  # With the fix for CVE-2025-45582, GNU tar does not follow those links, so it changes to each staging directory.
+  [ -z "$is_gnu" ] || [ "$count" -eq 1 ] || set -- "$@" "--directory=$staging" "$number"
+  number=$((number + 1))
 done
-all() { # runs a command on the staging directories, 100 at a time to stay within the argument limit
-  command=$*
-  set --
-  while IFS= read -r dir; do
-    set -- "$@" "$dir"
-    if [ $# -eq 100 ]; then
-      $command "$@"
-      set --
-    fi
-  done <"$list.dirs"
-  [ $# -eq 0 ] || $command "$@"
-}
-trap 'all rm -rf' EXIT
-tar --extract --file=- --directory=/ --numeric-owner -p
-if [ ! -e "$list" ]; then
+
+cd "$first"
+extract "$@"
+if [ ! -e 0/steps ]; then
   printf 'the archive did not arrive whole; nothing was changed\n' >&2
   exit 65
 fi
-all sync -f # without -f, sync would wait for every file system, including those on dead servers
+sync_all
 while IFS= read -r step && IFS= read -r path; do
-  [ "$step" != label ] || continue
-  enter "${path%/*}"
-  file=${path##*/}
+  file=${path##*/} value=${step#* }
+  case $step in move*) enter "$path" ;; *) enter "${path%/*}" ;; esac
+  case $step in mode* | owner* | attributes*) descend "$file" ;; esac
   case $step in
-  move)
-    [ ! "$name/$file" -ef "./$file" ] || rm -f "./$file" # mv refuses to replace a file with a link to it
-    mv -f "$name/$file" ./
-    ;;
-  aside*) rmdir "./$file" 2>/dev/null || mv "./$file" "./${step#* }" ;;
+  move*) move_here "$first/$value" ;;
+  aside*) rmdir "./$file" 2>/dev/null || mv "./$file" "./$value" ;;
   remove) rm -f "./$file" ;;
-  mode*)
-    descend "$file"
-    chmod "${step#* }" .
-    ;;
-  owner*)
-    descend "$file"
-    chown "${step#* }" .
-    ;;
+  mode*) chmod "$value" . ;;
+  owner*) chown "$value" . ;;
+  attributes*) extract <"$first/$value" ;; # an archive of just "./"
   esac
-done <"$list"
-paths_of() {
-  while IFS= read -r step && IFS= read -r path; do
-    [ "$step" != "$1" ] || printf '%s\n' "$path"
-  done <"$list"
-}
-# A renamed file keeps the SELinux label of the place where it was unpacked. restorecon does nothing if SELinux is disabled.
-# Without -F, it preserves customizable types, such as the container_file_t that a file inherits from its volume.
+done <"$first/0/steps"
+# A renamed file keeps its SELinux label. restorecon does nothing if SELinux is disabled. Without -F, it preserves
+# customizable types, such as container_file_t.
 if command -v restorecon >/dev/null; then
-  paths_of label | restorecon -i -f -
-  paths_of move | restorecon -i -R -f -
+  restorecon -i -f - <"$first/0/existing"
+  restorecon -i -R -f - <"$first/0/moved"
 fi
-all sync -f
+sync_all
