@@ -189,3 +189,75 @@ func TestFixOwnersFollowsOnlyTheLinksOfRoot(t *testing.T) {
 		})
 	}
 }
+
+func skipWithout(t *testing.T, program string) {
+	if _, err := exec.LookPath(program); err != nil {
+		t.Skipf("SKIPPED: %s is not installed", program)
+	}
+}
+
+func TestFixOwnersRenumbersACLs(t *testing.T) {
+	skipWithout(t, "setfacl")
+	for name, interruption := range map[string]string{"at once": "", "repeated": "chown() { exit 1; }"} {
+		t.Run(name, func(t *testing.T) {
+			s := installSystem(t, 102)
+			s.shell("put 102 lib/data")
+			s.stop()
+			s.shell(`put 101 lib/data; put 0 'lib/data/a\n b'
+				setfacl -m u:101:rw,u:102:r,u:7:x,g:101:r,d:u:101:w lib/data lib/data/a*`)
+			s.standIns = interruption
+			_ = s.fixOwners()
+			s.standIns = ""
+
+			require.NoError(t, s.fixOwners())
+
+			const want = "user:7:--x user:101:r-- user:102:rw- group:102:r-- default:user:102:-w-"
+			require.Equal(t, want+" "+want, s.shell("getfacl -cnE lib/data lib/data/a* | grep ':[0-9]'"))
+		})
+	}
+
+	t.Run("without setfacl", func(t *testing.T) {
+		s := installSystem(t, 102)
+		s.stop()
+		s.shell("put 101 lib/data; setfacl -m u:101:r lib/data")
+		s.standIns = `command() { [ "$2" != setfacl ]; }`
+
+		require.Error(t, s.fixOwners())
+
+		require.Equal(t, "101", s.shell("stat -c %u lib/data"))
+	})
+}
+
+// The kernel clears a file's capabilities when its owner or group changes.
+func TestFixOwnersKeepsCapabilities(t *testing.T) {
+	skipWithout(t, "setcap")
+	s := installSystem(t, 102)
+	s.shell("put 102 lib/data")
+	s.stop()
+	s.shell(`put 101 lib/data; cd lib/data; echo program >ping; touch plain; chown 101:101 ping plain
+		chmod 750 ping; setcap cap_net_raw+ep ping`)
+
+	require.NoError(t, s.fixOwners())
+
+	require.Equal(t, "ping plain 102:102 102:102 750 program",
+		s.shell("cd lib/data; ls -A; stat -c %u:%g ping plain; stat -c %a ping; cat ping"))
+	require.Contains(t, s.shell("getcap lib/data/ping"), "cap_net_raw")
+}
+
+// The stand-in for chown lets the service's account replace a directory after find has listed it.
+func TestFixOwnersDoesNotFollowALinkThatReplacesADirectory(t *testing.T) {
+	s := installSystem(t, 102)
+	s.stop()
+	s.shell(`put 101 lib/data lib/data/sub lib/data/sub/shadow; put 0 etc etc/shadow bin
+		cat >bin/chown <<END
+#!/bin/sh
+[ -L $PWD/lib/data/sub ] || { mv $PWD/lib/data/sub $PWD/lib/moved; ln -s $PWD/etc $PWD/lib/data/sub; }
+exec $(command -v chown) "\$@"
+END
+		chmod +x bin/chown`)
+	s.standIns = "PATH=" + s.root + "/bin:$PATH"
+
+	_ = s.fixOwners() // find may notice the change
+
+	require.Equal(t, "0 102", s.shell("stat -c %u etc/shadow lib/moved/shadow"))
+}

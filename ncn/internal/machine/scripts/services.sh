@@ -278,10 +278,14 @@ change_owner() {
   [ "$uid" != 0 ] || uid=$(id -u -- "${user:-$account}" 2>/dev/null) || uid=0 # a dead node has reported no names
   [ "$gid" != 0 ] || gid=$(getent group -- "$group" 2>/dev/null | cut -d: -f3)
   old_uid=$(stat -L -c %u "$dir") old_gid=$(stat -L -c %g "$dir")
+  is_restored= # as opposed to written by an action since
+  [ ! -e "$restore_mark" ] || is_restored="! -cnewer $restore_mark"
   list_others chown -user "$old_uid" "$uid"
   list_others chgrp -group "$old_gid" "${gid:-0}" # before chown makes the files newer than the mark
+  renumber_acls "$@"
   renumber chown -user "$old_uid" "$uid" "$@"
   renumber chgrp -group "$old_gid" "${gid:-0}" "$@"
+  rm -f "$owners/$unit,acls"
   : >"$owners/$unit,done"
 }
 
@@ -300,31 +304,102 @@ list_others() {
   others=$owners/$unit,$1
   if [ -e "$others" ] || ! needs_renumbering "$3" "$4"; then return; fi
 
-  is_restored= # as opposed to written by an action since
-  [ ! -e "$restore_mark" ] || is_restored="! -cnewer $restore_mark"
-  find "$dir/" "$2" "$4" $is_restored -print0 >"$others.new"
+  find "$dir/" "$2" "$4" $is_restored ! -path '*
+*' -print0 >"$others.new"
   mv "$others.new" "$others"
 }
 
-# The service's account may own a parent of its directory, and could lead the change to another user's files.
-refuse_links_of_users() {
-  part=$1
-  while [ -n "$part" ]; do
-    if [ -L "$part" ] && [ -e "$part" ]; then
-      case $(stat -c %u "$part"):$(stat -c %u:%A "${part%/*}/") in
-      0:* | *:0:d????-??-?) ;; # root owns the link, or only root can write to its directory
-      *)
-        printf '%s is a symbolic link of a user; if you trust it, give it to root with chown -h\n' "$part" >&2
-        exit 65
-        ;;
-      esac
-      target=$(readlink "$part")
-      case $target in /*) ;; *) target=${part%/*}/$target ;; esac
-      (refuse_links_of_users "$target") || exit
-    fi
-    part=${part%/*}
-  done
+# The service's account owns the files, and may own a parent of its directory. It must not be able to lead a change to
+# another user's files.
+. enter.sh
+
+# renumber_acls PATH... changes the IDs in ACLs like those of the owners. The new ACLs are listed only once, so that a
+# repetition is safe.
+renumber_acls() {
+  users= groups= acls=$owners/$unit,acls
+  if needs_renumbering "$old_uid" "$uid"; then users="$old_uid $uid"; fi
+  if needs_renumbering "$old_gid" "${gid:-0}"; then groups="$old_gid $gid"; fi
+  [ -n "$users$groups" ] || return 0
+
+  if ! command -v setfacl >/dev/null; then
+    sh -c "$has_attribute"'; has_attribute "system.posix_acl_*" "$@"' sh "$dir/" "$@" || return 0
+    printf 'the ACLs in %s need the new IDs of %s; install the package acl, and try again\n' "$dir" "$unit" >&2
+    exit 65
+  fi
+  if [ ! -e "$acls" ]; then
+    find "$dir/" "$@" ! -type l $is_restored -exec getfacl -snpE {} + 2>/dev/null |
+      dir=${dir%/}/ awk -F: -v users="$users" -v groups="$groups" '
+        BEGIN {
+          split(users, u, " "); new["user", u[1]] = u[2]; old["user", u[2]] = u[1]
+          split(groups, g, " "); new["group", g[1]] = g[2]; old["group", g[2]] = g[1]
+        }
+        sub(/^# file: /, "") { file = $0; acl = ""; changed = 0; next }
+        sub(/^# owner: /, "") { owner = $0; next }
+        /^#/ { next }
+        NF == 0 { if (changed && !seen[file]++) print owner, substr(acl, 2), file; next }
+        {
+          class = $(NF - 2); id = $(NF - 1); to = new[class, id]
+          if (to == "" && index(file, ENVIRON["dir"]) == 1) to = old[class, id]
+          if (to != "") { id = to; changed = 1 }
+          acl = acl "," (NF == 4 ? "default:" : "") class ":" id ":" $NF
+        }' >"$acls.new"
+    mv "$acls.new" "$acls"
+  fi
+  while IFS= read -r line; do (set_acl "$line"); done <"$acls"
 }
+
+# set_acl 'OWNER ACL PATH'. setfacl would follow a link, so it gets a descriptor. The owners change only afterwards, so
+# a file with another owner is either done, or not the one that was listed.
+set_acl() {
+  owner=${1%% *} acl=${1#* }
+  file=$(printf %b "${acl#* }") # getfacl escapes backslashes
+  [ -e "$file" ] || return 0
+  enter "${file%/*}"
+  file=${file##*/}
+  if [ -p "./$file" ]; then exec 3<>"./$file"; else exec 3<"./$file"; fi
+  [ "$(readlink /proc/self/fd/3)" = "$PWD${file:+/}$file" ] || refuse_link "$PWD/$file" 'check who has created it'
+  [ "$(stat -L -c %u /proc/self/fd/3)" != "$owner" ] || setfacl -n --set "${acl%% *}" /proc/self/fd/3
+}
+
+has_attribute='has_attribute() {
+  pattern=$1
+  shift
+  tar --create --file=/dev/null --no-unquote -vvv --xattrs "--xattrs-include=$pattern" "$@" 2>/dev/null |
+    grep -q "^  x: "
+}'
+
+# A script for -execdir, with the arguments COMMAND ID ./NAME... A change of the owner or group clears a file's
+# capabilities, and setcap could give them to content that a user has written meanwhile. So such a file is replaced by a
+# copy, which tar makes only of a file that does not change.
+give_files=$has_attribute'
+  change=$1 id=$2 here=$(pwd -P)
+  shift 2
+  has_attribute security.capability --no-recursion "$@" || exec "$change" -h "$id" "$@"
+  case $change in chown) option=--owner=$id ;; *) option=--group=$id ;; esac
+  for file; do
+    if [ -f "$file" ] && has_attribute security.capability "$file"; then
+      private=$(mktemp -d .lifecycle-restore-XXXXXXXX)
+      cd -P "$private"
+      case $(pwd -P):$(stat -c %u:%a .) in "$here/$private":0:*700) ;; *) exit 65 ;; esac
+      tar -C .. --create --file=- --no-unquote --numeric-owner --sparse --acls --xattrs "$option" "$file" >"$private"
+      tar --extract --file="$private" --numeric-owner -p --acls --xattrs "--xattrs-include=*"
+      mv -fT "$file" "../$file"
+      cd -P ..
+      rm -r "$private"
+    else
+      "$change" -h "$id" "$file"
+    fi
+  done'
+
+# give COMMAND ID PATH EXPRESSION... changes the files that find selects. It does not follow the path itself.
+give() (
+  change=$1 id=$2 path=$3
+  shift 3
+  [ -e "$path" ] || [ -L "$path" ] || exit 0
+  enter "${path%/*}"
+  path=${path##*/}
+  find "./$path" "$@" -execdir sh -ec "$give_files" sh "$change" "$id" {} +
+)
 
 # renumber COMMAND TEST OLD NEW PATH... The files from list_others get the old ID. The directory changes last, so that
 # an interrupted change is repeated.
@@ -332,13 +407,17 @@ renumber() {
   change=$1 test=$2 old=$3 new=$4 others=$owners/$unit,$1
   shift 4
   if needs_renumbering "$old" "$new"; then
-    refuse_links_of_users "$dir"
     for path in "$@" "$dir/"; do
-      [ ! -e "$path" ] || find "$path" -depth "$test" "$old" ! -samefile "$dir/" -exec "$change" -h "$new" {} +
+      give "$change" "$new" "$path" -depth "$test" "$old" ! -samefile "$dir/"
     done
-    xargs -0 -r sh -ec 'for file; do [ ! -e "$file" ] && [ ! -L "$file" ] || printf "%s\0" "$file"; done' - <"$others" |
-      xargs -0 -r "$change" -h "$old"
-    "$change" "$new" "$dir/"
+    listed=$(xargs -0 -r printf '%s\n' <"$others")
+    printf '%s\n' "$listed" | while IFS= read -r path; do
+      give "$change" "$old" "$path" -prune "$test" "$new"
+    done
+    (
+      enter "$dir"
+      "$change" "$new" .
+    )
   fi
   rm -f "$others"
 }
