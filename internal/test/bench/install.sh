@@ -1,10 +1,20 @@
 #!/usr/bin/env bash
-# Installs nginx, wrk and rclone from Debian, without starting any service. Programs that are
+# Installs the programs that the benchmarks need, without starting any service. Programs that are
 # already installed are left alone. A benchmark is skipped if its program cannot be installed.
 set -euo pipefail
 export DEBIAN_FRONTEND=noninteractive PATH=$PATH:/usr/sbin
 
+# Debian 12 has restic 0.14, which cannot restore sparse files. The path must match findPrograms in restic/.
+restic=${XDG_CACHE_HOME:-$HOME/.cache}/ncnkit-lifecycle/restic-0.18.1
+if [ ! -x "$restic/bin/restic" ] && command -v micromamba >/dev/null; then
+  timeout 300 micromamba create -y -q -p "$restic" --override-channels -c conda-forge --no-deps restic=0.18.1 >/dev/null ||
+    echo "bench: restic could not be installed from conda-forge" >&2
+fi
+
 missing=()
+[ -x "$restic/bin/restic" ] || command -v restic >/dev/null || missing+=(restic)
+command -v age-keygen >/dev/null || missing+=(age)
+command -v sshd >/dev/null || missing+=(openssh-server)
 command -v nginx >/dev/null || missing+=(nginx-light)
 command -v wrk >/dev/null || missing+=(wrk)
 command -v rclone >/dev/null || missing+=(rclone)
