@@ -51,7 +51,8 @@ type RetentionResult struct {
 
 // ApplyRetentionPolicy removes the good backups of host that keep does not select, and returns a
 // result for each backup, newest first. It verifies the backups that it removes, and those that
-// replace them. It does not read the other archives, and reports them as Unverified.
+// replace them. It reports the others as Unverified, and reads their manifests only if a removal
+// depends on them.
 //
 // Damaged and unfinished backups are removed only with DropDamaged and DropUnfinished. Unverified
 // backups are never removed. Only good backups count for KeepLast, and the newest good backup is

@@ -7,6 +7,7 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
@@ -97,7 +98,7 @@ func classifyBackups(
 	}
 
 	var all []storedBackup
-	scan := retentionScan{keep: keep, now: o.now, listed: groupByBackup(objects)}
+	scan := newRetentionScan(ctx, store, groupByBackup(objects), keep, o)
 	for i, stored := range scan.listed {
 		strays := stored.archives
 		if stored.hasManifest {
@@ -178,32 +179,56 @@ type retentionScan struct {
 	now    time.Time
 	listed []storedBackup // newest first
 	good   []storedBackup // verified so far, except those from the future
+
+	// These return the index of the oldest backup that could be removed, and of the oldest such
+	// backup without directories in use, or -1. They need a good backup.
+	oldestRemovable, oldestRemovableConsistent func() int
+}
+
+func newRetentionScan(
+	ctx context.Context, store Store, listed []storedBackup, keep RetentionPolicy, o options,
+) *retentionScan {
+	s := &retentionScan{keep: keep, now: o.now, listed: listed}
+	s.oldestRemovable = sync.OnceValue(func() int {
+		return s.findOldestRemovable(func(storedBackup) bool { return true })
+	})
+	s.oldestRemovableConsistent = sync.OnceValue(func() int {
+		return s.findOldestRemovable(func(b storedBackup) bool {
+			// An error can only keep a backup longer: without a verified successor, it stays.
+			m, err := loadManifest(ctx, store, b.Prefix, b.parsedPrefix, o)
+			return err == nil && len(m.InUse) == 0
+		})
+	})
+	return s
+}
+
+func (s *retentionScan) findOldestRemovable(matches func(storedBackup) bool) int {
+	for i, stored := range slices.Backward(s.listed) {
+		if s.mayRemove(i) && matches(stored) {
+			return i
+		}
+	}
+	return -1
 }
 
 // needsVerifying reports whether any removal depends on the condition of the backup at index i.
-func (s retentionScan) needsVerifying(i int, m Manifest) bool {
+func (s *retentionScan) needsVerifying(i int, m Manifest) bool {
 	if len(s.good) == 0 || s.mayRemove(i) {
 		return true
 	}
 
+	// The backup may take the place of an older one, which a damaged backup must not do.
 	countsForLast := len(s.good) < s.keep.KeepLast
+	if countsForLast && i < s.oldestRemovable() {
+		return true
+	}
 	mayBeNewestConsistent := len(m.InUse) == 0 && !slices.ContainsFunc(s.good, storedBackup.isConsistent)
-	if !countsForLast && !mayBeNewestConsistent {
-		return false
-	}
-
-	// The backup would take the place of an older one, which a damaged backup must not do.
-	for older := i + 1; older < len(s.listed); older++ {
-		if s.mayRemove(older) {
-			return true
-		}
-	}
-	return false
+	return mayBeNewestConsistent && i < s.oldestRemovableConsistent()
 }
 
 // mayRemove reports whether the backup at index i could be removed, assuming that all newer backups
 // are good.
-func (s retentionScan) mayRemove(i int) bool {
+func (s *retentionScan) mayRemove(i int) bool {
 	stored := s.listed[i]
 	stored.Condition = Good
 	if s.keep.DropDamaged {

@@ -23,19 +23,31 @@ func (f *retentionFixture) countDownloads() int {
 // Each night, one backup expires. Removing it must not cost more because more backups are kept: the
 // manifest of 50,000 files has 8 MB.
 func TestNightlyRetentionDoesNotGrowWithThePeriod(t *testing.T) {
-	countDownloads := func(days int) int {
-		store := newRetentionFixture(t, strings.Repeat("g", days+2))
-		keep := backup.RetentionPolicy{KeepWithin: time.Duration(days) * day}
-		store.countDownloads()
-
-		_, err := backup.ApplyRetentionPolicy(t.Context(), store, info.Host, keep)
-
-		require.NoError(t, err)
-		require.Equal(t, strings.Repeat("+", days+1)+"-", store.describeRemaining())
-		return store.countDownloads()
+	tests := map[string]struct {
+		letter   string // see newRetentionFixture
+		keepLast int
+	}{
+		"period":                       {"g", 0},
+		"period and number":            {"g", 2},
+		"a directory is always in use": {"i", 0},
 	}
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			countDownloads := func(days int) int {
+				store := newRetentionFixture(t, strings.Repeat(tt.letter, days+2))
+				keep := backup.RetentionPolicy{KeepWithin: time.Duration(days) * day, KeepLast: tt.keepLast}
+				store.countDownloads()
 
-	require.Equal(t, countDownloads(3), countDownloads(30), "downloads for a period of 3 days, and of 30")
+				_, err := backup.ApplyRetentionPolicy(t.Context(), store, info.Host, keep)
+
+				require.NoError(t, err)
+				require.Equal(t, strings.Repeat("+", days+1)+"-", store.describeRemaining())
+				return store.countDownloads()
+			}
+
+			require.Equal(t, countDownloads(3), countDownloads(30), "downloads for a period of 3 days, and of 30")
+		})
+	}
 }
 
 func TestRetainKeepsUnknownFormats(t *testing.T) {
@@ -68,4 +80,18 @@ func TestRetainKeepsUnknownFormats(t *testing.T) {
 			require.Equal(t, tt.want, formatRetentionResults(results))
 		})
 	}
+}
+
+// Only the manifest tells which of two archives is left over, even if the backup itself is kept.
+func TestRetainRemovesStrayBesideUnreadBackup(t *testing.T) {
+	store := newRetentionFixture(t, "gg")
+	stray := store.prefixes[1] + "/archive-ABCDEFGHIJKLMNOPQRSTUVWXYZ.tar.zst"
+	store.objects[stray] = []byte("half of one")
+	keep := backup.RetentionPolicy{KeepLast: 2, DropUnfinished: true}
+
+	results, err := backup.ApplyRetentionPolicy(t.Context(), store, info.Host, keep, backup.AsOf(store.now.Add(day)))
+
+	require.NoError(t, err)
+	require.Equal(t, "gnU", formatRetentionResults(results))
+	require.NotContains(t, store.objects, stray)
 }

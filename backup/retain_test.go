@@ -128,6 +128,7 @@ func TestRetain(t *testing.T) {
 		},
 		"newest consistent backup stays":   {"iiigg", backup.RetentionPolicy{KeepLast: 1}, "gGGgG"},
 		"older consistent backups go":      {"iiggg", backup.RetentionPolicy{KeepWithin: 2 * day}, "gngGG"},
+		"a consistent one between others":  {"iigigi", backup.RetentionPolicy{KeepWithin: 2 * day}, "gngGGG"},
 		"a damaged one is no substitute":   {"idpig", backup.RetentionPolicy{KeepWithin: 2 * day}, "gdpGg"},
 		"KeepWithin or KeepLast":           {"ggggg", backup.RetentionPolicy{KeepWithin: day, KeepLast: 3}, "gggGG"},
 		"the newest good one always stays": {"ddgg", backup.RetentionPolicy{KeepWithin: time.Hour}, "ddgG"},
@@ -468,14 +469,14 @@ func TestRetainNewestVanishes(t *testing.T) {
 	require.Equal(t, "-++", fixture.describeRemaining())
 }
 
-// For any store and policy: the newest good backup is kept, damaged and unfinished ones are removed
-// only on request, and unverified ones never.
+// For any store and policy: the newest good backup is kept, as is the newest without directories in
+// use. Damaged and unfinished ones are removed only on request, and unverified ones never.
 func TestRetainInvariants(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	for round := range 150 {
 		var letters strings.Builder
 		for range 1 + r.IntN(7) {
-			letters.WriteByte("gggdlmvxu"[r.IntN(9)])
+			letters.WriteByte("gggiiidlmvxu"[r.IntN(12)])
 		}
 		keep := backup.RetentionPolicy{
 			KeepLast: r.IntN(4), KeepWithin: time.Duration(r.IntN(6)) * day, DropDamaged: r.IntN(2) == 0,
@@ -489,18 +490,19 @@ func TestRetainInvariants(t *testing.T) {
 			require.Contains(t, []lifecycle.Kind{lifecycle.Invalid, lifecycle.Precondition}, kind, where)
 		}
 
-		newestGood := strings.IndexByte(letters.String(), 'g')
+		newestGood := strings.IndexAny(letters.String(), "gi")
+		newestConsistent := strings.IndexByte(letters.String(), 'g')
 		hasGood := newestGood >= 0
 		hasLimit := keep.KeepLast > 0 || keep.KeepWithin > 0
 		good := 0
 		for i, letter := range letters.String() {
 			wantGone := false
 			switch letter {
-			case 'g':
+			case 'g', 'i':
 				good++
 				isRecent := keep.KeepWithin > 0 && time.Duration(i-newestGood)*day <= keep.KeepWithin
 				isAmongLast := good <= max(1, keep.KeepLast)
-				wantGone = hasLimit && !isAmongLast && !isRecent
+				wantGone = hasLimit && !isAmongLast && !isRecent && i != newestConsistent
 			case 'd', 'l', 'm':
 				wantGone = keep.DropDamaged && hasGood
 			case 'u':
