@@ -45,6 +45,11 @@ type backupEntry struct {
 	Reason  string    `json:"reason,omitempty"`
 }
 
+func (e backupEntry) withManifest(m backup.Manifest) backupEntry {
+	e.Partial, e.Empty, e.InUse = m.Partial, m.IsEmpty(), m.InUse
+	return e
+}
+
 // formatStatus returns a text such as "good, default", or "" if there is nothing to say.
 func (e backupEntry) formatStatus() string {
 	words := []string{e.Verdict}
@@ -143,27 +148,37 @@ func (c *backupsCmd) listBackups(ctx context.Context, s *sitefile.Site) ([]backu
 			continue
 		}
 
-		e := backupEntry{Prefix: b.Prefix, Run: b.Run, Time: b.Time, Bytes: b.ArchiveBytes}
+		e, err := c.readEntry(ctx, s.NCN.Backups, b, opts)
+		if err != nil {
+			return nil, err
+		}
 		e.Default = b.Prefix == defaultPrefix
-		if m, err := backup.LoadManifest(ctx, s.NCN.Backups, b.Prefix); err == nil { // damage is reported by --verify
-			e.Partial = m.Partial
-			e.Empty = m.IsEmpty()
-			e.InUse = m.InUse
-		}
-
-		if c.Verify {
-			switch _, err := backup.Verify(ctx, s.NCN.Backups, b.Prefix, opts...); {
-			case err == nil:
-				e.Verdict = "good"
-			case errors.Is(err, lifecycle.Precondition):
-				e.Verdict, e.Reason = "unusable", formatCause(err, c.Host)
-			default:
-				return nil, err
-			}
-		}
 		entries = append(entries, e)
 	}
 	return entries, nil
+}
+
+// readEntry describes a backup. Damage is reported only with --verify.
+func (c *backupsCmd) readEntry(
+	ctx context.Context, store backup.Store, b backup.Summary, opts []backup.Option,
+) (backupEntry, error) {
+	e := backupEntry{Prefix: b.Prefix, Run: b.Run, Time: b.Time, Bytes: b.ArchiveBytes}
+	if c.Verify {
+		m, err := backup.Verify(ctx, store, b.Prefix, opts...)
+		if err == nil {
+			e.Verdict = "good"
+			return e.withManifest(m), nil
+		}
+		if !errors.Is(err, lifecycle.Precondition) {
+			return e, err
+		}
+		e.Verdict, e.Reason = "unusable", formatCause(err, c.Host)
+	}
+
+	if m, err := backup.LoadManifest(ctx, store, b.Prefix); err == nil {
+		e = e.withManifest(m)
+	}
+	return e, nil
 }
 
 func (c *backupsCmd) unpackBackup(ctx context.Context, a *app, s *sitefile.Site) error {
