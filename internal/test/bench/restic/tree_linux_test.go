@@ -52,7 +52,8 @@ func writeSmallFiles(count int64) func(*testing.T, string) {
 	return func(t *testing.T, dir string) {
 		random := rand.NewChaCha8([32]byte{})
 		for i := range scale(count) {
-			writeRandom(t, fmt.Sprintf("%s/d%d/file-%d", dir, i/100, i), random, 200+rand.New(random).Int64N(3600), true)
+			size := 200 + rand.New(random).Int64N(3600)
+			writeRandom(t, fmt.Sprintf("%s/d%d/file-%d", dir, i/100, i), random, size, true)
 		}
 	}
 }
