@@ -94,7 +94,8 @@ func (v *tarValidator) expectManifest(m Manifest) *tarValidator {
 	// Create has checked the links' targets. Unpacking is safe with any target, because no entry
 	// can lie beneath a link.
 	v.allowsLink = func(Entry) bool { return true }
-	// Once the tar has been verified, the hash of the stored archive proves that it is the same.
+	// A tar that was already decrypted and verified is not hashed again, because the hash of the
+	// stored archive proves that it has not changed.
 	if wasDecrypted := m.Sealed != nil && len(m.Entries) > 0; m.SHA256 != "" && !wasDecrypted {
 		v.tarHash = sha256.New()
 	}

@@ -76,7 +76,7 @@ func (v *tarValidator) parseEntry(h tarfile.Header) (Entry, error) {
 		e.Attributes = attributes.Encode()
 	}
 
-	// The name may be a part of the pax header, all of which it would keep in memory.
+	// These may be substrings of the pax header, and would keep the whole header in memory.
 	e.Path, e.Link = strings.Clone(e.Path), strings.Clone(e.Link)
 	return e, checkEntryConsistency(h.Header, e)
 }

@@ -65,7 +65,7 @@ type Info struct {
 //
 //   - absolute paths, "..", duplicates, and entries beneath a link or a file
 //   - hard links to files outside the archive
-//   - devices, malformed ACLs, and sparse files in another format than GNU tar's 1.0
+//   - devices, malformed ACLs, and sparse files that are not in GNU tar's format 1.0
 //   - names that contain a newline or are too long for Linux
 //   - a missing end marker, or data after the end marker
 //   - an archive that exceeds the [Limits]
@@ -74,8 +74,8 @@ type Info struct {
 // incomplete (but see [AllowLinksTo] and [AllowLinks]).
 //
 // Named pipes, set-ID files and names in any encoding are accepted. Modification times before 1970
-// or after 2242 are replaced by the nearer limit. A backup with a sparse file or with
-// [Entry].Attributes, which GNU tar's --sparse and --xattrs write, has the format version 2.
+// or after 2242 are replaced by the nearer limit. Sparse files and [Entry].Attributes are kept as
+// GNU tar writes them with --sparse and --xattrs. A backup with either has format version 2.
 func Create(ctx context.Context, store Store, prefix string, info Info,
 	write func(ctx context.Context, w io.Writer) (absent []string, err error), opts ...Option,
 ) (Manifest, error) {

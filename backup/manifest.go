@@ -113,8 +113,8 @@ type Entry struct {
 	// Sparse is true for a file with holes, which Size includes. Its SHA256 differs from the output
 	// of sha256sum, because it skips blocks of zeros.
 	Sparse bool `json:"sparse,omitempty"`
-	// Attributes has the ACLs, file capabilities and user.* attributes as a URL query, with the
-	// names and values of getxattr(2). A hard link has those of its target.
+	// Attributes holds the ACLs, file capabilities and user.* attributes, encoded as a URL query.
+	// Names and values are as in getxattr(2). A hard link shares the attributes of its target.
 	Attributes string `json:"attributes,omitempty"`
 }
 
@@ -230,7 +230,7 @@ const (
 	sumEnd   = `"}`
 )
 
-// hasValidSum reports whether a manifest is as it was written, whichever fields it has.
+// hasValidSum reports whether a manifest matches its checksum, even if it has unknown fields.
 func hasValidSum(data []byte) bool {
 	i := bytes.LastIndex(data, []byte(sumStart))
 	if i < 0 {
@@ -257,7 +257,8 @@ func decodeManifest(data []byte, limit int) (Manifest, error) {
 		return m, err
 	}
 
-	// A newer format does not decode either, and retention must not remove it as damaged.
+	// A manifest in a newer format also fails to decode, but it is not damaged, so
+	// retention must keep it.
 	var header struct {
 		Version *int `json:"version"`
 	}
@@ -331,7 +332,7 @@ func decodeEntries(data []byte, limit int) ([]Entry, error) {
 		if len(entries) == limit {
 			return nil, fmt.Errorf("it lists more than %d entries; backup.WithLimits allows more", limit)
 		}
-		var e encodedEntry // an Entry would be scanned twice more
+		var e encodedEntry // avoids the two extra passes of Entry.UnmarshalJSON
 		if err := decoder.Decode(&e); err != nil {
 			return nil, corruptionError{fmt.Errorf("entry %d: %w", len(entries)+1, err)}
 		}

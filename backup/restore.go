@@ -12,7 +12,7 @@ import (
 )
 
 // Restore verifies the backup under prefix like [Verify], and then passes its files to sink as a
-// plain tar (pax).
+// plain tar (pax), with sparse files in GNU tar's format 1.0. [Verified] skips that verification.
 //
 // The tar is regenerated from the checked entries, so that the program that unpacks it cannot
 // interpret it differently. While sink reads, the archive is compared with the manifest a second

@@ -124,8 +124,9 @@ func (b *storedBackup) setCondition(
 	ctx context.Context, store Store, o options, needsVerifying func(Manifest) bool,
 ) (strays []Object, err error) {
 	const keptUnread = "the retention policy keeps it in any condition"
-	// No manifest gives more reason to verify than one without directories in use. Of several
-	// archives, only the manifest can tell which are left over.
+	// An empty manifest has no directories in use, so it is the most likely to need verifying. If
+	// even that one does not, skip reading the real one. With several archives, the manifest is
+	// still needed to tell which of them are leftovers.
 	if len(b.archives) == 1 && !needsVerifying(Manifest{}) {
 		b.Condition, b.Reason = Unverified, keptUnread
 		return nil, nil
@@ -181,7 +182,7 @@ type retentionScan struct {
 	good   []storedBackup // verified so far, except those from the future
 
 	// These return the index of the oldest backup that could be removed, and of the oldest such
-	// backup without directories in use, or -1. They need a good backup.
+	// backup without directories in use, or -1. Call them only once good is not empty.
 	oldestRemovable, oldestRemovableConsistent func() int
 }
 
@@ -194,7 +195,7 @@ func newRetentionScan(
 	})
 	s.oldestRemovableConsistent = sync.OnceValue(func() int {
 		return s.findOldestRemovable(func(b storedBackup) bool {
-			// An error can only keep a backup longer: without a verified successor, it stays.
+			// Ignoring an error is safe, because a backup is kept until a successor is verified.
 			m, err := loadManifest(ctx, store, b.Prefix, b.parsedPrefix, o)
 			return err == nil && len(m.InUse) == 0
 		})

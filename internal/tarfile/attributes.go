@@ -101,7 +101,7 @@ func (a Attributes) RecordsWithTextACLs() map[string]string {
 // ParseTextACLs returns the attributes for entries such as "default:user:7:rw-", in the order in
 // which getfacl -n prints them.
 func ParseTextACLs(entries []string) Attributes {
-	tags := map[string]uint16{"user": 1, "group": 4, "mask": 16, "other": 32} // twice that with an ID
+	tags := map[string]uint16{"user": 1, "group": 4, "mask": 16, "other": 32} // doubled for an ID
 	values := map[string][]byte{}
 	for _, entry := range entries {
 		name := AccessACL
@@ -135,9 +135,9 @@ func (a Attributes) HasValidACLs() bool {
 	return true
 }
 
-// ModeWithoutACL returns the widest mode that gives nobody more access than mode and the ACL do
-// together. With an ACL, the group's bits in a mode are only an upper limit; and without it, a
-// user or group that it names falls into the group or among the others. See acl(5).
+// ModeWithoutACL returns the most permissive mode that gives nobody more access if the file loses
+// its ACL. With an ACL, the group bits of mode are only a mask. Without it, the users and groups
+// that it names get the group's or the others' permissions instead. See acl(5).
 func (a Attributes) ModeWithoutACL(mode int64) int64 {
 	mask := mode >> 3 & 7
 	group, other := mask, mode&7

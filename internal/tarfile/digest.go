@@ -9,10 +9,10 @@ import (
 	"io"
 )
 
-// SparseDigest returns a SHA-256 digest of a file, in hex, that does not depend on which of its
-// zeros are holes, and takes no time for them. It covers the offset and the content of each block
-// that is not all zeros, and then the size. Numbers have 64 bits, and are big-endian. data is the
-// file's content in the archive.
+// SparseDigest returns a SHA-256 digest of a file, in hex. It skips blocks of zeros, so the result
+// is the same whether they are stored or are holes. It hashes the offset and content of each
+// nonzero block, and then the size, with numbers as 64-bit big-endian integers. data is the file's
+// content in the archive.
 func (h Header) SparseDigest(data io.Reader) (string, error) {
 	digest := sha256.New()
 	in := bufio.NewReaderSize(data, int(min(h.DataSize(), 64<<10)))

@@ -166,7 +166,7 @@ func (r *Reader) readMap(h *tar.Header) (Header, error) {
 	if numbers.bytesRead+sparse.DataSize() != stored {
 		return Header{}, errors.New("its map does not match its data")
 	}
-	if sparse.DataSize() == size { // tar also takes the files of a compressing file system for sparse
+	if sparse.DataSize() == size { // on a compressing file system, tar marks dense files as sparse
 		sparse.Extents = nil
 	}
 	return sparse, nil
@@ -239,7 +239,8 @@ func (w *Writer) Start(h Header) error {
 	}
 	extents = append(extents, make([]byte, -len(extents)&(BlockSize-1))...)
 
-	// archive/tar drops the records of sparse files, so their keys get the dot afterwards.
+	// archive/tar drops "GNU.sparse.*" records, so write them with an underscore, and change that
+	// to a dot in the encoded header.
 	stored := *h.Header
 	stored.Name, stored.Size, stored.Format = "GNUSparseFile.0/data", int64(len(extents))+h.DataSize(), tar.FormatPAX
 	stored.PAXRecords = map[string]string{

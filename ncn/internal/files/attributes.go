@@ -100,7 +100,8 @@ func modeWithoutACL(e backup.Entry) backup.Mode {
 // canBeSaved reports whether a new backup will have the attribute.
 func (a attribute) canBeSaved() bool { return tarfile.IsKept(a.name) }
 
-// newSavedTest returns a function that reports whether the backup m has an attribute, or need not.
+// newSavedTest returns a function that reports whether an attribute is saved in the backup m. Any
+// supported attribute of a volatile file counts as saved.
 func (b Backup) newSavedTest(m backup.Manifest) func(attribute) bool {
 	saved := map[string]string{}
 	for _, e := range m.Entries {
@@ -124,8 +125,8 @@ func (b Backup) newSavedTest(m backup.Manifest) func(attribute) bool {
 	}
 }
 
-// warnOfUnrestoredAttributes names a file whose attributes the node's tar or file system could not
-// set. Its mode then gives nobody more access than its ACL did.
+// warnOfUnrestoredAttributes sets a step warning if the node's tar or file system could not restore
+// a file's attributes. A lost ACL is no error, because the file's mode grants no additional access.
 func (b Backup) warnOfUnrestoredAttributes(ctx context.Context, m backup.Manifest) error {
 	if !hasAttributes(m) {
 		return nil

@@ -113,7 +113,8 @@ func (b Backup) Precheck(ctx context.Context) error {
 }
 
 // checkNoLinkBlocksRestore returns an error if a user's symbolic link lies above a path to restore.
-// The link may be on a kept disk, or the new system may create it again.
+// The restore would refuse to follow such a link, and the new system may have it too. Paths on kept
+// disks are exempt, because they are not restored.
 func (b Backup) checkNoLinkBlocksRestore(listing string) error {
 	if !b.RestoresFromArchive() {
 		return nil

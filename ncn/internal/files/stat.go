@@ -80,8 +80,8 @@ func (b Backup) statEntries(ctx context.Context, m backup.Manifest, paths []stri
 	return all, nil
 }
 
-// statSparseFiles reads files back from the node, because tar is the only program there that skips
-// their holes.
+// statSparseFiles is like statPaths for sparse files. It downloads them with tar and hashes them on
+// the controller, because sha256sum on the node would read every hole.
 func (b Backup) statSparseFiles(ctx context.Context, m backup.Manifest, paths []string) (map[string]fileStat, error) {
 	all := map[string]fileStat{}
 	if len(paths) == 0 {
@@ -184,7 +184,7 @@ func expectedStats(m backup.Manifest) map[string]fileStat {
 
 // findDifferingPath returns the first path on the node that differs from the manifest, or "". It
 // starts with a small batch, because before a restore a difference is usually easy to find. A file
-// with an ACL may also have the mode that it gets where ACLs cannot be kept.
+// with an ACL also matches if it has the restricted mode that it gets on a node without ACLs.
 func (b Backup) findDifferingPath(ctx context.Context, m backup.Manifest) (string, error) {
 	const firstBatch = 200
 	paths := manifestPaths(m)

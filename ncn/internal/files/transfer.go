@@ -105,7 +105,7 @@ func runCache(ctx context.Context) *sync.Map {
 }
 
 // LoadManifest returns the manifest of a backup, which the caller must not change. A run loads it
-// only once, so it is no proof that the backup still exists: [Backup.ReadBack] is.
+// only once, so use [Backup.ReadBack] to check that the backup still exists.
 func (b Backup) LoadManifest(ctx context.Context, prefix string) (backup.Manifest, error) {
 	cached, _ := runCache(ctx).Load(manifestKey(prefix))
 	if m, ok := cached.(loadedManifest); ok {

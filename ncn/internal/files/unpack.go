@@ -115,9 +115,9 @@ type unpackPlan struct {
 	asideNames map[string]string
 	exists     map[string]bool // directories that exist on the node, and stay in place
 	isUnlisted map[string]bool // parent directories that have no entry in the manifest
-	// keepsAttributesAndHoles is true if the backup's format has them, and the node has GNU tar.
+	// keepsAttributesAndHoles is true if the backup has format 2 and the node has GNU tar.
 	keepsAttributesAndHoles bool
-	hasAttributes           bool // the manifest lists some
+	hasAttributes           bool // at least one entry of the manifest has attributes
 
 	mountDirs  []string          // a directory on each mount that gets files, by the mount's number
 	newParents []string          // unpack locations of the missing directories in isUnlisted
@@ -154,8 +154,8 @@ func (u *unpackPlan) outermostMissing(name string) string {
 	return name
 }
 
-// listDestinations returns the existing directories that get entries, in the form for which
-// checksums.sh prints the mount. It returns none if there is only one.
+// listDestinations returns the existing directories that receive entries. Each ends in "/.", which
+// makes checksums.sh print its mount. For a single directory, it returns nil: there is one mount.
 func (u *unpackPlan) listDestinations(m backup.Manifest) []string {
 	dirs := map[string]bool{}
 	for _, e := range m.Entries {
@@ -178,7 +178,8 @@ type moveBatch struct {
 // maxMoveBatch keeps that command within the limit on arguments.
 const maxMoveBatch = 200
 
-// placeEntries completes the plan. mounts has the state of listDestinations.
+// placeEntries assigns each entry its unpack location, and lists the steps that move it into place.
+// mounts is the result of statPaths for listDestinations.
 func (u *unpackPlan) placeEntries(m backup.Manifest, mounts map[string]fileStat) error {
 	var narrowing, moves, finalSteps []string
 	mountNumbers := map[string]int{}
@@ -376,8 +377,8 @@ func joinLines(lines []string) (text []byte) {
 	return text
 }
 
-// writeEntry writes one entry. Only GNU tar gets pax headers, because BusyBox ignores their names.
-// The mode is safe without the ACL, which then widens it if the file system supports ACLs.
+// writeEntry writes one entry. Only GNU tar gets pax headers, because BusyBox ignores the file
+// names in them. The mode is restricted in case the ACL cannot be set. Setting the ACL restores it.
 func (u *unpackPlan) writeEntry(out *tarfile.Writer, h tarfile.Header, content io.Reader) error {
 	name, moved := u.at[path.Clean(h.Name)]
 	if !moved {
