@@ -144,7 +144,7 @@ func (b Backup) warnOfUnrestoredAttributes(ctx context.Context, m backup.Manifes
 		for name, value := range tarfile.DecodeAttributes(e.Attributes) {
 			if a := (attribute{e.Path, name, len(value)}); !onNode[a] && !a.isSetBySystem() {
 				lifecycle.SetStepWarning(ctx, "files such as "+formatPaths([]string{"/" + e.Path})+
-					" were restored without their ACLs or attributes, which need GNU tar and a file system with them")
+					" were restored without their ACLs or attributes, which the node's tar or disk does not support")
 				return nil
 			}
 		}
