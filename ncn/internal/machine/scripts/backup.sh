@@ -25,7 +25,7 @@ list_paths() { # a restore may save more files than fit on a command line
 # With --sparse, tar takes a file without blocks for one hole, and does not read it. Some network and FUSE file systems
 # report no blocks for any file.
 has_data_without_blocks() {
-  printf '/%s\n' $paths | tr '\n' '\0' | xargs -0 sh -c 'find "$@" -type f -size +0 -printf "%b %p\0"' sh |
+  printf '/%s\n' $paths | tr '\n' '\0' | xargs -0 /bin/sh -c 'find "$@" -type f -size +0 -printf "%b %p\0"' sh |
     sed -zn 's/^0 //p' | xargs -0 -r head -qc 4096 | tr -d '\0' | grep -q ''
 }
 read -r count

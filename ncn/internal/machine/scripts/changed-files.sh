@@ -36,8 +36,9 @@ case $(tar --version) in
   ;;
 esac
 [ -n "$paths" ] || exit 0
+# For a plain "sh", the xargs of BusyBox may start its own shell, and with that its own find.
 if find / -prune -cnewer / >/dev/null 2>&1; then
-  printf '/%s\0' $paths | xargs -0 sh -c 'find "$@" "(" -type f -o -type l ")" -cnewer "$0"' "$since"
+  printf '/%s\0' $paths | xargs -0 /bin/sh -c 'find "$@" "(" -type f -o -type l ")" -cnewer "$0"' "$since"
 else # BusyBox cannot compare those times, so every file may have changed
-  printf '/%s\0' $paths | xargs -0 sh -c 'find "$@" -type f -o -type l' sh
+  printf '/%s\0' $paths | xargs -0 /bin/sh -c 'find "$@" -type f -o -type l' sh
 fi
