@@ -91,23 +91,23 @@ func runRm(inv *invocation) int {
 	return status
 }
 
-// runMv simulates `mv [-f] SOURCE… DEST`.
+// runMv simulates `mv [-f] [-T] SOURCE… DEST`.
 func runMv(inv *invocation) int {
-	_, files, ok := inv.parseFlags("-f")
+	flags, files, ok := inv.parseFlags("-f", "-T")
 	if !ok || len(files) < 2 {
 		return inv.failUnsupportedArgs()
 	}
 
 	status := 0
 	for _, source := range files[:len(files)-1] {
-		status = max(status, inv.moveFile(source, files[len(files)-1]))
+		status = max(status, inv.moveFile(source, files[len(files)-1], flags["-T"]))
 	}
 	return status
 }
 
-func (inv *invocation) moveFile(source, target string) int {
+func (inv *invocation) moveFile(source, target string, isNewName bool) int {
 	from, to := inv.absPath(source), inv.absPath(target)
-	if isDir(inv.sh.machine, to) {
+	if !isNewName && isDir(inv.sh.machine, to) {
 		to = path.Join(to, path.Base(from))
 	}
 	if err := inv.sh.system.Rename(from, to); err != nil {

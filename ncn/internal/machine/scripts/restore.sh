@@ -121,7 +121,7 @@ while IFS= read -r step && IFS= read -r path; do
   case $step in mode* | owner* | attributes*) descend "$file" ;; esac
   case $step in
   move*) move_here "$first/$value" ;;
-  aside*) rmdir "./$file" 2>/dev/null || mv "./$file" "./$value" ;;
+  aside*) rmdir "./$file" 2>/dev/null || mv -T "./$file" "./$value" ;; # the new name may be a link
   remove) rm -f "./$file" ;;
   mode*) chmod "$value" . ;;
   owner*) chown "$value" . ;;
