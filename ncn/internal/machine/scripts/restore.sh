@@ -51,6 +51,10 @@ create_staging() {
   stagings=$stagings$staging/$1$nl$PWD$nl
   chmod 00700 . # five digits clear the set-group-ID bit, which unpacked files must not inherit
   [ -n "$is_gnu" ] || setfacl -k . 2>/dev/null || : # nor an ACL, which GNU tar removes by itself
+  if [ "$(echo *)" != '*' ]; then # a default ACL overrides the umask
+    printf 'another user has written to %s; end their processes, and try again\n' "$PWD" >&2
+    exit 65
+  fi
   mkdir "$1"
   [ -n "$place" ] || [ "$staging" -ef . ] || refuse_link "$staging" 'mount /proc'
 }
