@@ -23,10 +23,11 @@ list_paths() { # a restore may save more files than fit on a command line
   done
 }
 # With --sparse, tar takes a file without blocks for one hole, and does not read it. Some network and FUSE file systems
-# report no blocks for any file.
-has_data_without_blocks() {
+# report no blocks for any file, so that is believed only of ext4, XFS, btrfs, tmpfs and overlayfs; see statfs(2).
+may_have_data_without_blocks() {
+  probe='head -qc 4096 "$@"; stat -f -c %t "$@" | grep -vxE "ef53|58465342|9123683e|1021994|794c7630"'
   printf '/%s\n' $paths | tr '\n' '\0' | xargs -0 /bin/sh -c 'find "$@" -type f -size +0 -printf "%b %p\0"' sh |
-    sed -zn 's/^0 //p' | xargs -0 -r head -qc 4096 | tr -d '\0' | grep -q ''
+    sed -zn 's/^0 //p' | xargs -0 -r /bin/sh -c "$probe" sh | tr -d '\0' | grep -q ''
 }
 read -r count
 requested=$(cat)
@@ -43,7 +44,7 @@ case $(tar --version) in
   exec tar "$@" -- $paths # BusyBox may lack -T
   ;;
 esac
-has_data_without_blocks 2>/dev/null || set -- "$@" --sparse
+may_have_data_without_blocks 2>/dev/null || set -- "$@" --sparse
 # Suppress the warnings about skipped sockets: only the end of a long output is kept, and the list of missing paths
 # comes first. Exclude leftovers from a killed restore. 64 KiB records fill the pipe to sshd in one write.
 # The caller reads the names of changed files from the warnings, so do not quote them.
