@@ -49,6 +49,18 @@ may_have_data_without_blocks 2>/dev/null || set -- "$@" --sparse
 # comes first. Exclude leftovers from a killed restore. 64 KiB records fill the pipe to sshd in one write.
 # The caller reads the names of changed files from the warnings, so do not quote them.
 # Without times among its pax records, an ordinary file needs one block for its header instead of three.
-printf '%s\n' "$paths" | tar "$@" --format=posix --pax-option=delete=atime,delete=ctime,delete=mtime \
-  --xattrs '--xattrs-include=*' --blocking-factor=128 --sort=name --no-unquote --quoting-style=literal \
-  --warning=no-file-ignored '--exclude=.lifecycle-restore-*' --verbatim-files-from -T -
+archive() {
+  printf '%s\n' "$paths" | tar "$@" --format=posix --pax-option=delete=atime,delete=ctime,delete=mtime \
+    --xattrs '--xattrs-include=*' --blocking-factor=128 --sort=name --no-unquote --quoting-style=literal \
+    --warning=no-file-ignored '--exclude=.lifecycle-restore-*' --verbatim-files-from -T -
+}
+if ! command -v sed >/dev/null; then
+  archive "$@"
+  exit 0
+fi
+# No option suppresses the warning that tar prints for every file on a file system without attributes.
+status=0
+exec 3>&1
+messages=$(archive "$@" 2>&1 >&3) || status=$?
+[ -z "$messages" ] || printf '%s\n' "$messages" | sed '/: Warning: Cannot [fl]listxattr[at]*: .*ot supported$/d' >&2
+exit "$status"
