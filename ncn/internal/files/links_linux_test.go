@@ -149,6 +149,27 @@ func TestRestoreFollowsTheLinkOfRootAboveASavedPath(t *testing.T) {
 	}
 }
 
+// The directory's owner can put another link in place of root's, just while the script reads it.
+func TestRestoreNoticesThatTheLinkOfRootWasSwapped(t *testing.T) {
+	readlink, err := exec.LookPath("readlink")
+	require.NoError(t, err)
+	dir := t.TempDir()
+	swap := "#!/bin/sh\nmv -T home aside; ln -s etc home; " + readlink + ` "$@"; mv -T aside home`
+	require.NoError(t, os.WriteFile(dir+"/readlink", []byte(swap), 0o700))
+	if os.Geteuid() != 0 {
+		t.Skip("SKIPPED a link of root's: needs root")
+	}
+	cmd := exec.CommandContext(t.Context(), "/bin/sh", "-c", `mkdir disk etc; ln -s disk home; chown 65534 .
+		PATH=$PWD:$PATH; printf '%s\n' .lifecycle-restore-a 1 "${PWD#/}/home" | sh -c "$1"`,
+		"sh", machine.ScriptCommand("ncn.restore").Script)
+	cmd.Dir = dir
+
+	out, err := cmd.CombinedOutput()
+
+	require.EqualError(t, err, "exit status 65")
+	require.Contains(t, string(out), "/home is a symbolic link that a restore does not follow")
+}
+
 // A user who owns a mount point can rename any staging directory on it.
 func TestRestoreOntoSeveralMounts(t *testing.T) {
 	for _, box := range listToolboxes(t) {

@@ -7,8 +7,18 @@ refuse_link() {
 is_root_only() { # only root can write to the current directory
   case $(stat -c %f:%u:%g .) in *[02468ace][014589cd]:0:*) ;; *) return 1 ;; esac # the mode is hexadecimal
 }
-is_trusted_link() {
-  case $(stat -c %f:%u:%g "./$1") in *:0:*) ;; *) is_root_only ;; esac
+read_trusted_link() { # prints the target, and fails if a user may have chosen it
+  if is_root_only; then
+    readlink -n "./$1"
+    return
+  fi
+  # A user can swap root's link for a moment. Putting it back changes its ctime, once the kernel's clock has ticked.
+  stamp=$(stat -c %u:%i:%z "./$1")
+  case $stamp in
+  0:*.000000000*) sleep 2 ;; # whole seconds
+  0:*) sleep 0.02 ;;
+  *) return 1 ;;
+  esac && readlink -n "./$1" && [ "$(stat -c %u:%i:%z "./$1")" = "$stamp" ]
 }
 descend() { # changes to a subdirectory that is not a link
   expected=${PWD%/}/$1
@@ -26,9 +36,9 @@ enter() { # changes to an absolute path, and follows only trusted links, one com
       cd -P ..
     elif [ ! -L "$part" ]; then
       descend "$part"
-    elif is_trusted_link "$part"; then
+    elif link_target=$(read_trusted_link "$part"); then
       [ -d "./$part" ] || refuse_link "${PWD%/}/$part" 'make it lead to a directory' # also ends a loop of links
-      rest=$(readlink -n "./$part")/$rest
+      rest=$link_target/$rest
       case $rest in /*) cd / ;; esac
     else
       refuse_link "${PWD%/}/$part" 'remove it or give it to root with chown -h'
