@@ -213,6 +213,9 @@ func (m *Machine) moveAside(from, to string) {
 func (m *Machine) printChecksums(paths []string, w io.Writer) {
 	for _, p := range paths {
 		f, ok := m.files[path.Clean("/"+p)]
+		if path.Clean(p) == "." && !ok { // the root has no entry
+			f, ok = &File{Mode: fs.ModeDir | 0o755}, true
+		}
 		if !ok {
 			fmt.Fprintf(w, "absent - %s\n", p)
 			continue

@@ -33,7 +33,8 @@ func printFateOfOtherFiles(w *console, spec ncn.Spec, nodes []ncn.NodePreview) {
 	}
 }
 
-// printRescueCopies prints the commands that unpack the rescue copies that a job has taken.
+// printRescueCopies prints the commands that unpack the rescue copies of the rebuilt nodes. After
+// a failure, the screen belongs to the recovery, and the continued job prints them.
 func (a *app) printRescueCopies(ctx context.Context, s job.Status) {
 	spec, err := job.SpecOf[ncn.Spec](s)
 	if err != nil || !spec.Op.Erases() || a.Quiet {
@@ -42,7 +43,7 @@ func (a *app) printRescueCopies(ctx context.Context, s job.Status) {
 
 	var commands []string
 	for _, h := range s.Hosts {
-		if !h.Disrupted || len(commands) > maxNodesInFull {
+		if h.State != job.HostDone || !h.Disrupted || len(commands) > maxNodesInFull {
 			continue
 		}
 		name := h.Name + ncn.RescueSuffix

@@ -32,7 +32,9 @@ func runTar(inv *invocation) int {
 		inv.printf("tar (GNU tar) 1.34\n")
 		return 0
 	case inv.argsEqual(extract...):
-		return inv.tarExtract()
+		return inv.tarExtract(inv.absPath("."))
+	case inv.argsEqual("--extract", "--file=-", "--directory=/", "--numeric-owner", "-p"): // ncnctl move
+		return inv.tarExtract("/")
 	}
 	return inv.failUnsupportedArgs()
 }
@@ -118,7 +120,7 @@ func specialModeBits(m fs.FileMode) int64 {
 	return bits
 }
 
-func (inv *invocation) tarExtract() int {
+func (inv *invocation) tarExtract(dir string) int {
 	status := 0
 	r := tar.NewReader(inv.in)
 	for {
@@ -131,7 +133,7 @@ func (inv *invocation) tarExtract() int {
 			err = inv.ctx.Err()
 		}
 		if err == nil {
-			err = inv.extractTarMember(r, h, &status)
+			err = inv.extractTarMember(r, h, dir, &status)
 		}
 		if err != nil {
 			_ = inv.failWithMessage(2, "Unexpected EOF in archive")
@@ -142,13 +144,13 @@ func (inv *invocation) tarExtract() int {
 
 // extractTarMember writes one file. It returns only errors that end the extraction, and reports
 // the others through status.
-func (inv *invocation) extractTarMember(r io.Reader, h *tar.Header, status *int) error {
+func (inv *invocation) extractTarMember(r io.Reader, h *tar.Header, dir string, status *int) error {
 	if slices.Contains(strings.Split(h.Name, "/"), "..") {
 		*status = inv.failWithMessage(2, "%s: Member name contains '..'", h.Name)
 		return nil
 	}
 
-	name := inv.absPath("./" + h.Name)
+	name := path.Join(dir, h.Name)
 	f := fakes.File{Mode: h.FileInfo().Mode(), UID: h.Uid, GID: h.Gid, ModTime: h.ModTime}
 	switch h.Typeflag {
 	case tar.TypeDir:

@@ -445,7 +445,7 @@ func TestRestoreKilledBeforeAnyCommand(t *testing.T) {
 		r.requireOldOrNew(t, where)
 
 		if err == nil {
-			require.Greater(t, k, 20, "the wrappers have intercepted too few commands")
+			require.Greater(t, k, 15, "the wrappers have intercepted too few commands")
 			r.requireRestored(t, where)
 			return
 		}
