@@ -255,7 +255,7 @@ func (b Backup) copyEntry(out *tarfile.Writer, h tarfile.Header, content *bufio.
 	if len(h.PAXRecords) > 0 {
 		h.Format = tar.FormatPAX // The writer would round the time.
 		h.PAXRecords = h.Attributes().Records()
-		h.Xattrs = nil //nolint:staticcheck // the reader sets it, and the writer would use it
+		h.Xattrs = nil //nolint:staticcheck,nolintlint // the reader sets it, and the writer would use it
 	}
 	if err := out.Start(h); err != nil {
 		return err

@@ -33,7 +33,7 @@ func TestRebuildDoesNotSucceedWithAnEmptyDatabase(t *testing.T) {
 
 				rig.RequireFailedCheck(t, err, "host-services")
 				require.ErrorContains(t, err, "no longer uses its data in "+dir)
-				require.ErrorContains(t, err, "worker2.rescue")
+				require.ErrorContains(t, err, "rescue copy")
 				require.True(t, rig.IsCordoned(n.Cluster, n.Node))
 				rig.RequireFailedCheck(t, n.ContinueJob(), "host-services")
 
