@@ -47,6 +47,7 @@ ours() {
 }
 case "$name $*" in # reads only
 "dd if="*" of=/dev/null "*) ours "${1#if=}" && exec "$real/dd" "$@" ;;
+"dd ${1-} bs=1048576 count=1 iflag=direct") [ "${1%%=*}" = if ] && ours "${1#if=}" && exec "$real/dd" "$@" ;;
 'mdadm --examine --export '*) # as mdadm 4.2 names a member's array, of version 1.2
   ours "$3" && printf 'MD_NAME=%s\n' "$(tail -c +4129 "$3" | head -c 32 | tr -d '\0')" && exit 0
   ;;
@@ -61,6 +62,11 @@ umount)
   for below in $(awk -v at="$2/" 'index($5, at) == 1 { print $(NF - 1) }' /proc/self/mountinfo); do
     [ "$below" = tmpfs ] || ours "$below" || refuse "$@"
   done
+  exec "$real/$name" "$@"
+  ;;
+dd) # what zeroes the start of a disk, to the letter
+  [ $# -eq 5 ] && [ "$1 ${2%%=*} $3 $4 $5" = 'if=/dev/zero of bs=1048576 count=1 conv=fsync' ] || refuse "$@"
+  ours "${2#of=}" || refuse "$@"
   exec "$real/$name" "$@"
   ;;
 perl) # what asks whether a device is in use, to the letter
@@ -94,11 +100,11 @@ done
 exec "$real/$name" "$@"
 `
 
-// guarded lists the destructive programs that a wipe might call. Only the first four are ever
+// guarded lists the destructive programs that a wipe might call. Only the first five are ever
 // allowed to change anything, because the node has no volume groups or arrays.
 var guarded = []string{
-	"wipefs", "sgdisk", "umount", "perl", "vgchange", "vgremove", "mdadm", "sfdisk", "fdisk", "parted", "blkdiscard",
-	"dd", "shred", "dmsetup", "swapoff", "reboot",
+	"wipefs", "sgdisk", "umount", "perl", "dd", "vgchange", "vgremove", "mdadm", "sfdisk", "fdisk", "parted",
+	"blkdiscard", "shred", "dmsetup", "swapoff", "reboot",
 }
 
 // installGuard puts the guard into bin, in front of the programs in actual.
@@ -152,6 +158,7 @@ func TestGuard(t *testing.T) {
 		"wipefs":              {"wipefs", "--all", mine},
 		"wipefs as a dry run": {"wipefs", "--no-act", mine},
 		"sgdisk":              {"sgdisk", "--zap-all", mine},
+		"dd of the first MiB": {"dd", "if=/dev/zero", "of=" + mine, "bs=1048576", "count=1", "conv=fsync"},
 		"the in-use check":    {"perl", "-MFcntl", "-e", unused, mine},
 	}
 	for name, words := range allowed {
@@ -209,6 +216,7 @@ func TestGuard(t *testing.T) {
 		"dd to a device":           {"dd", "of=" + mine},
 		"dd from a foreign device": {"dd", "if=" + other, "of=/dev/null", "count=1"},
 		"dd of zeros":              {"dd", "if=/dev/zero", "of=" + mine},
+		"dd to a foreign device":   {"dd", "if=/dev/zero", "of=" + other, "bs=1048576", "count=1", "conv=fsync"},
 
 		"vgremove":   {"vgremove", "--force", "--yes", "metalvg0"},
 		"vgchange":   {"vgchange", "--activate", "n", "metalvg0"},

@@ -180,6 +180,7 @@ func (n *node) installPrograms(t *testing.T, bin, actual string) {
 func (n *node) configureSite(t *testing.T) {
 	t.Helper()
 	n.site = n.cluster.Site()
+	n.site.DisposablePaths = []string{"/"}             // the root is the test machine's, which no rescue copy may read
 	n.cluster.Kubernetes().Cordon("ncn-w001", "itest") // a wipe refuses a node with evictable pods
 	for _, pod := range n.cluster.Kubernetes().Pods() {
 		n.cluster.Kubernetes().RemovePod(pod.Ref())
