@@ -14,7 +14,6 @@ import (
 )
 
 const (
-	blockSize         = 512     // bytes in a tar block
 	maxPathLen        = 4096    // bytes; PATH_MAX of Linux
 	maxNameLen        = 255     // bytes between slashes; NAME_MAX of Linux
 	maxNameMemory     = 1 << 29 // bytes of memory for the names and attributes of all entries
@@ -43,10 +42,10 @@ func CheckHeaders(headers iter.Seq[*tar.Header], opts ...Option) error {
 		if err != nil {
 			return err
 		}
-		if e.Size > room-blockSize {
+		if e.Size > room-tarfile.BlockSize {
 			return preconditionErrorf("the files have more than %d bytes; %s", validator.limits.MaxBytes, limitRemedy)
 		}
-		room -= blockSize + tarfile.RoundUp(e.Size)
+		room -= tarfile.BlockSize + tarfile.RoundUp(e.Size)
 		validator.entries = append(validator.entries, e)
 	}
 	return validator.checkCompletenessAndSymlinks()
@@ -128,7 +127,7 @@ func (v *tarValidator) validateTar(r io.Reader) error {
 		}
 	}
 
-	if in.n < end+2*blockSize {
+	if in.n < end+2*tarfile.BlockSize {
 		return preconditionErrorf("the tar is truncated: it ends after %d entries without its end marker",
 			len(v.entries))
 	}
@@ -136,9 +135,9 @@ func (v *tarValidator) validateTar(r io.Reader) error {
 		return err
 	}
 	// Text that is inserted into the last file damages no header, but it changes the length.
-	if in.n%blockSize != 0 {
+	if in.n%tarfile.BlockSize != 0 {
 		return preconditionErrorf("the tar has stray bytes (its length is not a multiple of %d); check that "+
-			"nothing else writes to its stream, such as a background job of the login shell", blockSize)
+			"nothing else writes to its stream, such as a background job of the login shell", tarfile.BlockSize)
 	}
 
 	v.tarBytes = in.n

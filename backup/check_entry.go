@@ -66,7 +66,9 @@ func (v *tarValidator) parseEntry(h tarfile.Header) (Entry, error) {
 
 	e.Sparse = h.Extents != nil
 	attributes := h.Attributes()
-	if _, hasCapability := attributes[tarfile.Capability]; v.isPlainFormat && (e.Sparse || hasCapability) {
+	_, hasCapability := attributes[tarfile.Capability]
+	needsFormat2 := e.Sparse || hasCapability
+	if v.isPlainFormat && needsFormat2 {
 		return Entry{}, preconditionErrorf("%q has holes or capabilities, which its format version excludes", name)
 	}
 	if len(attributes) > 0 && !v.isPlainFormat {

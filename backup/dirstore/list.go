@@ -61,7 +61,8 @@ func (s *dirStore) listObjects(ctx context.Context, prefix string) ([]backup.Obj
 			objects = append(objects, o)
 		}
 		mayHaveMatches := key == top || strings.HasPrefix(key, prefix)
-		if d.IsDir() && (d.Name() == tempDir || !mayHaveMatches) {
+		isSearched := mayHaveMatches && d.Name() != tempDir
+		if d.IsDir() && !isSearched {
 			return fs.SkipDir
 		}
 		return nil

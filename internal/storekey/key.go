@@ -97,7 +97,11 @@ func (k Key) readFile(recipient string) (*age.X25519Identity, error) {
 func findKey(file io.Reader, recipient string) *age.X25519Identity {
 	keys, _ := age.ParseIdentities(file) // the error might quote a key
 	for _, key := range keys {
-		if key, ok := key.(*age.X25519Identity); ok && (recipient == "" || key.Recipient().String() == recipient) {
+		key, ok := key.(*age.X25519Identity)
+		if !ok {
+			continue
+		}
+		if recipient == "" || key.Recipient().String() == recipient {
 			return key
 		}
 	}

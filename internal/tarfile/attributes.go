@@ -146,7 +146,9 @@ func (a Attributes) ModeWithoutACL(mode int64) int64 {
 		if isNamed {
 			other &= e.permissions & mask
 		}
-		if (e.class == "user" && isNamed) || (e.class == "group" && !isNamed) {
+		isNamedUser := e.class == "user" && isNamed
+		isOwningGroup := e.class == "group" && !isNamed
+		if isNamedUser || isOwningGroup {
 			group &= e.permissions
 		}
 	}

@@ -192,7 +192,7 @@ func (b Backup) repack(out *tarfile.Writer, r io.Reader, devices *deviceFilter) 
 	}
 
 	// tar.Reader accepts an archive that is truncated between entries, so check for the trailer.
-	const blockSize, trailerSize = 512, 1024
+	const trailerSize = 2 * tarfile.BlockSize
 	counted := &io.LimitedReader{R: buffered, N: math.MaxInt64}
 	in := tarfile.NewReader(counted)
 	content := bufio.NewReaderSize(in, 1<<16)
@@ -227,7 +227,7 @@ func (b Backup) repack(out *tarfile.Writer, r io.Reader, devices *deviceFilter) 
 		return io.ErrUnexpectedEOF
 	}
 	// Text that is inserted into the last file damages no header, but it changes the length.
-	isAligned := (math.MaxInt64-counted.N)%blockSize == 0
+	isAligned := (math.MaxInt64-counted.N)%tarfile.BlockSize == 0
 	if !isAligned || len(padding) == maxTarPadding || len(bytes.Trim(padding, "\x00")) > 0 {
 		return errStrayBytes
 	}

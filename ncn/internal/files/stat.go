@@ -55,7 +55,8 @@ const statBatch = 20_000
 func (b Backup) statEntries(ctx context.Context, m backup.Manifest, paths []string) (map[string]fileStat, error) {
 	isSparse := map[string]bool{}
 	for _, e := range m.Entries {
-		if e.Sparse || (e.Type == backup.Hardlink && isSparse[e.Link]) {
+		linksToSparseFile := e.Type == backup.Hardlink && isSparse[e.Link]
+		if e.Sparse || linksToSparseFile {
 			isSparse[e.Path] = true
 		}
 	}
