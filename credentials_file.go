@@ -8,6 +8,10 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/ncnkit/lifecycle/internal/textfile"
 )
 
 // maxCredentialsBytes limits the size of the file. A site has a few hundred BMCs.
@@ -63,6 +67,9 @@ func (c *credentialsFile) lookupCredential(ctx context.Context, name string) (Cr
 	if e == nil || e.Password == "" {
 		return Credential{}, NotFound.Errorf("%s has no password for %q: add it", c.path, name)
 	}
+	if strings.ContainsRune(e.Username+e.Password, utf8.RuneError) { // a wrong password can lock the account
+		return Credential{}, Invalid.Errorf("%s has invalid characters in %q: save it as UTF-8", c.path, name)
+	}
 	return Credential{Username: e.Username, Password: NewSecret(e.Password)}, nil
 }
 
@@ -111,7 +118,7 @@ func (c *credentialsFile) readFile() ([]byte, error) {
 	if len(b) > maxCredentialsBytes {
 		return nil, Invalid.Errorf("%s is larger than 1 MiB: check that it is the credentials file", c.path)
 	}
-	return b, nil
+	return textfile.Decode(b), nil
 }
 
 func (c *credentialsFile) checkPermissions(info fs.FileInfo) error {

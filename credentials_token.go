@@ -5,6 +5,8 @@ import (
 	"context"
 	"io"
 	"os"
+
+	"github.com/ncnkit/lifecycle/internal/textfile"
 )
 
 // maxTokenBytes limits the size of a token. Service account tokens have a few thousand bytes.
@@ -49,7 +51,7 @@ func (t *tokenFile) readToken(ctx context.Context) (Secret, error) {
 		return Secret{}, classifyFileError(err)
 	}
 
-	token := bytes.TrimSpace(text)
+	token := bytes.TrimSpace(textfile.Decode(text))
 	isOneWord := len(token) > 0 && !bytes.ContainsFunc(token, func(r rune) bool { return r <= ' ' || r > '~' })
 	if !isOneWord || len(text) > maxTokenBytes {
 		return Secret{}, Invalid.Errorf("%s does not contain exactly one token: correct the path or the file", t.path)

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/userscript"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -194,6 +195,7 @@ func (c *Cluster) callHandler(
 		return &exitError{127}
 	}
 
+	cmd.Args = userscript.ArgsWithoutText(cmd)
 	defer m.recordRestartCommand(*call) // the command may take long
 	m.runningCommands = append(m.runningCommands, call)
 	defer func() {

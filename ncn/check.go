@@ -13,6 +13,7 @@ import (
 	"github.com/ncnkit/lifecycle/internal/guard"
 	"github.com/ncnkit/lifecycle/internal/printable"
 	"github.com/ncnkit/lifecycle/internal/stepid"
+	"github.com/ncnkit/lifecycle/internal/userscript"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/ncn/internal/script"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
@@ -173,7 +174,7 @@ func (c Check) validate() error {
 	case c.Timeout < 0:
 		return lifecycle.Invalid.Errorf("the timeout is %v; it must be positive", c.Timeout)
 	}
-	return nil
+	return userscript.Check(c.Script)
 }
 
 // runOnce runs the check once.

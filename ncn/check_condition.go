@@ -11,6 +11,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/stepid"
+	"github.com/ncnkit/lifecycle/internal/userscript"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/ncn/internal/script"
@@ -36,6 +37,9 @@ func (s *Site) checkConditions() error {
 		if !ownNamePattern.MatchString(c.Name) || isDuplicate || strings.TrimSpace(c.Script) == "" {
 			return lifecycle.Invalid.Errorf("the condition %.100q: specify a script and a unique name with up "+
 				"to 100 letters, digits, hyphens, underscores and dots", c.Name)
+		}
+		if err := userscript.Check(c.Script); err != nil {
+			return fmt.Errorf("the condition %s: %w", c.Name, err)
 		}
 	}
 	return nil

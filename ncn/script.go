@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/userscript"
 	"github.com/ncnkit/lifecycle/ncn/internal/script"
 )
 
@@ -17,7 +18,8 @@ const Controller = "controller"
 
 // Script is [Work] that runs a script with `sh -e`, or with the interpreter in its "#!" line. $NODE
 // holds the node's name, and standard input has one key=value line for each of [Task.Params]. The
-// end of the output is stored in the journal, so the script must not print secrets.
+// end of the output is stored in the journal, so the script must not print secrets. CRLF line
+// endings are accepted, and where sh is dash, a script with bash's &>, [[ or (( runs under bash.
 //
 // Exit status 0 is success, and any other status is [lifecycle.Internal]. If a crash or restart
 // leaves no status, Check decides; without Check, the error is [lifecycle.Unknown]. A script on a
@@ -46,7 +48,7 @@ func (s Script) validate(phase Phase) error {
 		return lifecycle.Invalid.Errorf(
 			"the phase %s has no running node; run the script on another node, or on the %s", phase, Controller)
 	}
-	return nil
+	return userscript.Check(s.Run, s.Check)
 }
 
 // Plan verifies that the script's machine is reachable and runs Check.

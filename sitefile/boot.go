@@ -5,7 +5,6 @@ import (
 	"log/slog"
 	"maps"
 	"net/netip"
-	"os"
 	"slices"
 	"strings"
 
@@ -17,6 +16,7 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv/passhash"
 	"github.com/ncnkit/lifecycle/bootsrv/rpmtar"
 	"github.com/ncnkit/lifecycle/bootsrv/yamlnodes"
+	"github.com/ncnkit/lifecycle/internal/textfile"
 )
 
 // Boot configures the endpoints that booting nodes call. They have their own listener, because they
@@ -48,7 +48,7 @@ func (b Boot) BuildServerConfig(ctx context.Context, log *slog.Logger) (bootsrv.
 	}
 
 	if b.Password != "" {
-		hash, err := os.ReadFile(b.Password)
+		hash, err := textfile.Read(b.Password)
 		if err != nil {
 			return cfg, nil, lifecycle.Invalid.Errorf("the file with the password's hash: %w", err)
 		}

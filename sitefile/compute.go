@@ -51,6 +51,9 @@ func (f *File) validateComputeSettings(errs *fieldErrors) {
 		errs.add(
 			"compute.reboot is missing: give a script such as scontrol reboot $NODE, or set compute.power or gateway")
 	}
+	errs.addInvalidScript("compute.reboot", c.Reboot)
+	errs.addInvalidScript("compute.image", c.Image)
+	errs.addInvalidScript("compute.health", c.Health)
 	canSetImages := f.Gateway != "" && c.bootsWithoutBOS()
 	if len(c.Images) > 0 && !canSetImages {
 		errs.add("compute.images needs a gateway with BSS, and compute.power or compute.reboot")

@@ -18,6 +18,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/yamlfile"
 	"github.com/ncnkit/lifecycle/job/rollout"
 )
 
@@ -30,7 +31,7 @@ func (f *File) decodeYAML(text []byte) (keyLines, error) {
 	}
 	value, err := yaml.YAMLToJSONStrict(text)
 	if err != nil {
-		return nil, explainSyntaxError(text, err)
+		return nil, yamlfile.ExplainSyntaxError(text, err)
 	}
 	if json.Unmarshal(value, new(map[string]json.RawMessage)) != nil {
 		return nil, errors.New(`the file has no keys: write one per line, such as "cluster: lab"`)

@@ -62,6 +62,17 @@ var mistakes = []struct {
 	{"nodes:\n  n1: {}\n  n2: {}\n n3: {}\npoll: 1s", 10, "", "indentation"},
 	{"etcd: [\n  a,\n  b]\nnodes:\n  n1: {}\n    n2: {}", 12, "", "indentation"},
 	{"etcd: [a\npoll: 1s\nkeep: 1h", 7, "", "brackets"},
+	{"nodes:\n  010: {}", 8, "nodes.010", "quotes"},
+	{"nodes:\n  no: {}", 8, "nodes.no", "quotes"},
+	{"limits: {maxUnavailable: 010}", 7, "limits.maxUnavailable", "leading 0"},
+	{"backups: $HOME/backups", 7, "$HOME/backups", "~/"},
+	{"backups: /home/${USER}/backups", 7, "/home/", "not expanded"},
+	{"backups: ~ops/backups", 7, "~ops/backups", "full path"},
+	{`conditions: [{name: a, run: "# a\rb"}]`, 7, "conditions[0]", "carriage return"},
+	{`notify: {run: "# a\rb"}`, 7, "notify.run", "carriage return"},
+	{`compute: {reboot: "# a\rb"}`, 7, "compute.reboot", "carriage return"},
+	{`compute: {reboot: a, image: "# a\rb"}`, 7, "compute.image", "carriage return"},
+	{`compute: {reboot: a, health: "# a\rb"}`, 7, "compute.health", "carriage return"},
 	{"poll: {{ poll }}", 7, "poll", "quote"},
 }
 

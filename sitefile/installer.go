@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/textfile"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/ncn/cmdinstall"
 	"github.com/ncnkit/lifecycle/ncn/kubeadm"
@@ -66,8 +67,8 @@ func (in *Installer) resolvePrograms(dir string) error {
 	}
 	dir, err := filepath.Abs(dir)
 	for _, command := range [][]string{in.Commands.Check, in.Commands.Arm, in.Commands.Status, in.Commands.Disarm} {
-		if len(command) > 0 && strings.Contains(command[0], "/") && !filepath.IsAbs(command[0]) {
-			command[0] = filepath.Join(dir, command[0])
+		if err == nil && len(command) > 0 && strings.Contains(command[0], "/") {
+			command[0], err = textfile.ResolvePath(dir, command[0])
 		}
 	}
 	return err

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/userscript"
 )
 
 // Notify is the command that the site runs when a job ends or needs manual intervention.
@@ -40,6 +41,7 @@ func (n *Notify) validate(errs *fieldErrors) {
 	if n.Run == "" {
 		errs.add("notify.run is missing: give a script, as in run: logger $MESSAGE")
 	}
+	errs.addInvalidScript("notify.run", n.Run)
 	errs.addNegative("notify", map[string]lifecycle.Duration{"timeout": n.Timeout})
 }
 
@@ -57,9 +59,11 @@ func (s *Site) notify(ctx context.Context, n notification) bool {
 	defer cancel()
 
 	const maxText = 2000
-	cmd := exec.CommandContext(ctx, "/bin/sh", "-ec", command.Run)
+	cmd := exec.CommandContext(ctx, "/bin/sh", "-c", userscript.Read+userscript.Run)
+	cmd.Stdin = strings.NewReader(userscript.Encode(command.Run, userscript.StopOnError) + "\n")
 	cmd.Env = append(os.Environ(), "CLUSTER="+s.File.Cluster, "EVENT="+event, "JOB="+n.Job,
 		"OPERATION="+n.Operation, "STATE="+string(n.State), fmt.Sprintf("MESSAGE=%.*s", maxText, withoutNUL(n.Message)))
+	cmd.Env = append(cmd.Env, s.kubectlEnv...)
 	cmd.WaitDelay = time.Second
 	if err := cmd.Run(); err != nil { // omit the output, which may contain a webhook URL
 		s.warn(fmt.Errorf("notify.run failed, so no notification was sent; try the script by hand: %w", err))

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
-	"os"
 	"slices"
 	"strings"
 	"time"
@@ -125,17 +124,6 @@ func (f *File) ncnChecks() (all []ncn.Check) {
 		})
 	}
 	return all
-}
-
-// readOperatorEnv returns the variables that a script needs to find the operator's programs, their
-// settings and the SSH agent.
-func readOperatorEnv() (env []string) {
-	for _, name := range []string{"PATH", "HOME", "SSH_AUTH_SOCK"} {
-		if value := os.Getenv(name); value != "" {
-			env = append(env, name+"="+value)
-		}
-	}
-	return env
 }
 
 // maxTimeout prevents overflow in the steps that add several timeouts together.

@@ -6,8 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"os"
 	"strings"
+
+	"github.com/ncnkit/lifecycle/internal/textfile"
 )
 
 // setUpHTTPAndCAs creates the site's HTTP client and returns the authorities for Redfish: those of
@@ -46,7 +47,7 @@ func addCertificates(pool *x509.CertPool, path string) error {
 	if isPEM(path) {
 		return errors.New("give the path of a PEM file, such as ca.pem, instead of its content")
 	}
-	text, err := os.ReadFile(path)
+	text, err := textfile.Read(path)
 	if err != nil {
 		return fmt.Errorf("cannot read the PEM file: %w", err)
 	}

@@ -238,6 +238,11 @@ func TestCompileRefusesInvalidConfigs(t *testing.T) {
 				"contents_local: /etc/shadow\n",
 			want: "contents_local",
 		},
+		"a leading !": {
+			file: "a.bu",
+			data: "variant: fcos\nversion: 1.5.0\npasswd:\n  users:\n    - name: core\n      password_hash: !\n",
+			want: "put the value in quotes",
+		},
 		"two documents": {
 			file: "a.bu",
 			data: "variant: fcos\nversion: 1.5.0\n---\nvariant: fcos\n",

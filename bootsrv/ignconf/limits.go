@@ -7,6 +7,8 @@ import (
 	"io"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/ncnkit/lifecycle/internal/yamlfile"
 )
 
 // maxDepth limits the nesting of lists and maps.
@@ -56,7 +58,7 @@ func (c *Compiler) checkJSONLimits(data []byte) error {
 }
 
 // checkYAMLLimits refuses YAML that is nested too deeply or grows too large when its aliases are
-// expanded, and a second document, which Butane would leave unread.
+// expanded, and a second document or a leading "!", which Butane would drop.
 func (c *Compiler) checkYAMLLimits(data []byte) error {
 	dec := yaml.NewDecoder(bytes.NewReader(data))
 	var document yaml.Node
@@ -71,8 +73,10 @@ func (c *Compiler) checkYAMLLimits(data []byte) error {
 	}
 
 	sizer := yamlSizer{compiler: c, known: map[*yaml.Node]*yamlSize{}}
-	_, err := sizer.measureNode(&document, 0)
-	return err
+	if _, err := sizer.measureNode(&document, 0); err != nil {
+		return err
+	}
+	return yamlfile.CheckTags(data, &document, "!!binary", "!!str")
 }
 
 // yamlSizer computes the size and depth of a document, with aliases expanded. Each anchored node is

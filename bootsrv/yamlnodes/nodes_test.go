@@ -216,6 +216,11 @@ func TestRefuses(t *testing.T) {
 			kind:    lifecycle.Invalid,
 			wantErr: []string{"tags"},
 		},
+		"a leading !": {
+			spoil:   file("nodes: [{name: n2, attributes: {test: ! true}}]"),
+			kind:    lifecycle.Invalid,
+			wantErr: []string{"quotes"},
+		},
 		"two documents": {
 			spoil:   file("nodes: [{name: n2}]\n---\nnodes: [{name: n3}]"),
 			kind:    lifecycle.Invalid,

@@ -12,6 +12,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/ncnkit/lifecycle/bootsrv"
+	"github.com/ncnkit/lifecycle/internal/yamlfile"
 )
 
 // document is one file.
@@ -112,6 +113,9 @@ func decodeDocument(data []byte) (*document, error) {
 	if err := checkYAMLSubset(&tree, 0); err != nil {
 		return nil, err
 	}
+	if err := yamlfile.CheckTags(data, &tree); err != nil {
+		return nil, err
+	}
 	if err := dec.Decode(new(yaml.Node)); !errors.Is(err, io.EOF) {
 		return nil, errors.New("more than one document: merge the documents, or use several files")
 	}
@@ -162,7 +166,7 @@ func checkYAMLSubset(n *yaml.Node, depth int) error {
 	case n.Kind == yaml.AliasNode || n.Anchor != "":
 		return refuse("anchors and aliases are not supported: use a group for shared attributes")
 	case n.Style&yaml.TaggedStyle != 0 || n.Tag == "!!merge":
-		return refuse("tags and merge keys are not supported: write the values out")
+		return refuse("tags and merge keys are not supported: write the values out, and quote a leading !")
 	case depth > maxDepth:
 		return refuse("nested too deep: compare it with the documentation")
 	case n.Kind == yaml.MappingNode && len(n.Content) > 2*maxFields:

@@ -8,12 +8,13 @@ import (
 	"net"
 	"net/http"
 	"net/url"
-	"os"
 	"path/filepath"
 
 	"sigs.k8s.io/yaml"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/textfile"
+	"github.com/ncnkit/lifecycle/internal/yamlfile"
 	"github.com/ncnkit/lifecycle/rest"
 	"github.com/ncnkit/lifecycle/rest/bearer"
 	"github.com/ncnkit/lifecycle/sitefile"
@@ -55,16 +56,19 @@ func loadConfig(path string) (config, error) {
 		paths = append(paths, &c.Boot.Root, &c.Boot.Nodes, &c.Boot.Password)
 	}
 	for _, p := range paths {
-		if *p != "" && !filepath.IsAbs(*p) {
-			*p = filepath.Join(filepath.Dir(path), *p)
+		if *p, err = textfile.ResolvePath(filepath.Dir(path), *p); err != nil {
+			return c, lifecycle.Invalid.Errorf("%s: %w", path, err)
 		}
 	}
 	return c, nil
 }
 
 func readAndValidateConfig(path string) (c config, err error) {
-	text, err := os.ReadFile(path)
+	text, err := textfile.Read(path)
 	if err != nil {
+		return c, err
+	}
+	if _, err := yamlfile.Parse(text); err != nil {
 		return c, err
 	}
 	if err := yaml.UnmarshalStrict(text, &c); err != nil {
@@ -128,7 +132,7 @@ func isRemotePlainHTTP(address string) bool {
 func (t tokenConfig) newVerifier(log *slog.Logger) (*bearer.Verifier, error) {
 	t.Log = log
 	if t.CA != "" {
-		text, err := os.ReadFile(t.CA)
+		text, err := textfile.Read(t.CA)
 		if err != nil {
 			return nil, lifecycle.Invalid.Errorf("tokens.ca: %w", err)
 		}

@@ -207,3 +207,25 @@ func TestServerServesTheInstallerOfItsSite(t *testing.T) {
 	<-log
 	require.NoError(t, cmd.Wait())
 }
+
+func TestConfigIsReadAsItsAuthorSeesIt(t *testing.T) {
+	const file = "site: ~/site.yaml\nlisten: 127.0.0.1:80\ntokens: {issuers: [i], audience: a, keys: k}\n"
+	t.Setenv("HOME", "/home/ops")
+
+	c, err := loadConfig(writeFile(t, t.TempDir(), "server.yaml", "\ufeff"+file+"---\n"))
+
+	require.NoError(t, err)
+	require.Equal(t, "/home/ops/site.yaml", c.Site)
+
+	for more, want := range map[string]string{
+		"---\nbasePath: /a":      "second YAML document",
+		"globalData: {a: ! b}":   "quotes",
+		"docs: $HOME/docs.rpm\n": "not expanded",
+	} {
+		t.Run(more, func(t *testing.T) {
+			_, err := loadConfig(writeFile(t, t.TempDir(), "server.yaml", file+more))
+
+			require.ErrorContains(t, err, want)
+		})
+	}
+}

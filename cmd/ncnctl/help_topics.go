@@ -53,7 +53,8 @@ unattended, show and cancel commands never pause a job either.
     NO_COLOR        Any value turns colors off.
     TERM            "dumb" turns off colors and the live progress display.
 
-Actions and checks with "host: controller" get PATH, HOME and SSH_AUTH_SOCK.
+Actions and checks with "host: controller" get PATH, HOME and SSH_AUTH_SOCK,
+and a KUBECONFIG for the site's cluster.
 
 To serve files from S3, "ncnctl bootsrv" also reads AWS_ACCESS_KEY_ID,
 AWS_SECRET_ACCESS_KEY, AWS_ENDPOINT_URL and AWS_REGION.

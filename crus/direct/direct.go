@@ -16,6 +16,7 @@ import (
 	"github.com/ncnkit/lifecycle/crus/internal/slots"
 	"github.com/ncnkit/lifecycle/internal/engine"
 	"github.com/ncnkit/lifecycle/internal/guard"
+	"github.com/ncnkit/lifecycle/internal/userscript"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/power"
 )
@@ -107,7 +108,7 @@ func New(cfg Config) crus.Boot {
 	case cfg.Shell.Runner == nil:
 		scriptErr = lifecycle.Invalid.Errorf("Script needs a runner: set Shell")
 	default:
-		cfg.Command = cfg.Shell.rebootFunc(cfg.Script)
+		cfg.Command, scriptErr = cfg.Shell.rebootFunc(cfg.Script), userscript.Check(cfg.Script)
 	}
 
 	return &booter{

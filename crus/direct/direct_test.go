@@ -303,6 +303,17 @@ func TestShell(t *testing.T) {
 		"sshd starts after slurmd")
 }
 
+func TestFailingScriptDoesNotPass(t *testing.T) {
+	for _, script := range []string{
+		"pgrep -f daemon-that-is-down", "false &>/dev/null", "#!/bin/bash\nfalse\ntrue", "test $NODE != n1\r\n",
+		"# health\rfalse",
+	} {
+		t.Run(script, func(t *testing.T) {
+			require.Error(t, direct.Shell{Runner: slurm.Local{}}.HealthCheckFunc(script)(t.Context(), "n1"))
+		})
+	}
+}
+
 // NHC, the checker of docs/guides/slurm.md, says on standard output what is wrong.
 func TestFailedHealthCheckSaysWhy(t *testing.T) {
 	check := direct.Shell{Runner: slurm.Local{}}.HealthCheckFunc(
@@ -415,6 +426,11 @@ func TestScriptGetsTheNodeAndTheImage(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, crus.BootDone, states[0].State)
 	require.NotEqual(t, crus.BootDone, states[1].State)
+
+	withCR := direct.New(direct.Config{
+		Script: "# reboot\rtrue", Shell: direct.Shell{Runner: slurm.Local{}}, WLM: slurm.New(slurm.Config{}),
+	})
+	require.ErrorContains(t, withCR.CheckCanBoot(t.Context(), "", nodes), "carriage return")
 
 	withoutShell := direct.New(direct.Config{Script: "true"})
 	require.ErrorIs(t, withoutShell.CheckCanBoot(t.Context(), "", nodes), lifecycle.Invalid)

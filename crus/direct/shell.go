@@ -9,6 +9,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/output"
+	"github.com/ncnkit/lifecycle/internal/userscript"
 )
 
 // Runner runs commands. Every [lifecycle.Runner] implements it, and the same error kinds apply.
@@ -20,7 +21,8 @@ type Runner interface {
 // crus.Session. The scripts run on one machine, such as the head node, with the node's name in
 // $NODE. A script fails by exiting with a non-zero status, and should explain why on standard
 // error. For Image and Health, the error also includes the end of standard output, and ssh's exit
-// status 255 is reported as Unavailable.
+// status 255 is reported as Unavailable. A script runs like an ncn.Script, except that a shell
+// in its "#!" line also stops at the first error.
 //
 // The Runner in [Config].Shell must be able to run [MaxCommands] commands at once, because a
 // command that is waiting for an SSH session already counts as started. Over SSH, give that Shell
@@ -92,12 +94,17 @@ func lastBytes(text string) string {
 }
 
 func (s Shell) runScript(ctx context.Context, name, script, node, image string) (string, error) {
-	const preamble = "IFS= read -r NODE\nIFS= read -r IMAGE\nexport NODE IMAGE\nset -e\n"
+	if err := userscript.Check(script); err != nil {
+		return "", err
+	}
+
+	const readVariables = "IFS= read -r NODE\nIFS= read -r IMAGE; export NODE IMAGE\n"
 	run := func(ctx context.Context, cmd lifecycle.Command) (lifecycle.Result, error) {
 		return s.Runner.Run(ctx, s.Host, cmd)
 	}
 	out, err := output.Collect(ctx, run, lifecycle.Command{
-		Name: name, Script: preamble + script, Args: []string{node, image}, Fenced: true,
+		Name: name, Script: readVariables + userscript.Read + userscript.Run, Fenced: true,
+		Args: []string{node, image, userscript.Encode(script, userscript.StopOnError)},
 	})
 	return string(bytes.TrimSpace(out.Stdout)), err
 }

@@ -14,7 +14,6 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"os"
 	"strings"
 
 	"filippo.io/age"
@@ -23,6 +22,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/internal/textfile"
 )
 
 // FileName is the name of the private key's file, next to the site file.
@@ -83,7 +83,7 @@ func (k Key) load(ctx context.Context) (*age.X25519Identity, error) {
 
 // readFile returns the key in the file. It must belong to recipient, unless that is empty.
 func (k Key) readFile(recipient string) (*age.X25519Identity, error) {
-	text, err := os.ReadFile(k.File)
+	text, err := textfile.Read(k.File)
 	if err != nil {
 		return nil, lifecycle.Precondition.Errorf("%w", err)
 	}

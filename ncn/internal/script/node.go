@@ -7,11 +7,11 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
-	"regexp"
 	"strings"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/userscript"
 	"github.com/ncnkit/lifecycle/ncn/internal/shell"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
@@ -90,8 +90,9 @@ func (n OnNode) Do(ctx context.Context) error {
 
 	_, runErr := n.Exec(ctx, lifecycle.Command{
 		Name:   "action." + n.Name,
-		Script: readNode + "script=" + shell.Quote(wrapForShebang(injectRebootSignalTraps(n.Run))) + "\n" + runScript,
-		Args:   n.Args, Stdin: strings.NewReader("\n" + n.attemptRecordDir(ctx, before.number+1) + "\n"),
+		Script: readNode + userscript.Read + "run=" + shell.Quote(userscript.Run) + "\n" + runScript,
+		Args:   insertText(n.Args, n.Run, restartTraps),
+		Stdin:  strings.NewReader("\n" + n.attemptRecordDir(ctx, before.number+1) + "\n"),
 	})
 	kind := lifecycle.KindOf(runErr)
 	mayHaveRun := runErr == nil || kind == lifecycle.Internal || kind == lifecycle.Unknown
@@ -238,18 +239,6 @@ func (n OnNode) formatOutputTail(ctx context.Context, a scriptAttempt) string {
 	return "; " + n.attemptRecordDir(ctx, a.number) + "/output ends with:\n" + a.output
 }
 
-// wrapForShebang returns shell code that runs the script with the interpreter in its "#!" line, or
-// with set -e if it has none. The script is not written to a file, because many nodes mount /var
-// and /tmp with noexec.
-func wrapForShebang(script string) string {
-	first, _, _ := strings.Cut(script, "\n")
-	interpreter, ok := strings.CutPrefix(first, "#!")
-	if !ok {
-		return "set -e; " + script
-	}
-	return "exec " + interpreter + " /dev/fd/3 3<<'END_OF_LIFECYCLE_SCRIPT'\n" + script + "\nEND_OF_LIFECYCLE_SCRIPT\n"
-}
-
 // restartTraps wraps the commands that restart a node. Once the script has called one of them,
 // being killed by the shutdown counts as success. Before that, a signal means that someone
 // interrupted the script.
@@ -257,14 +246,3 @@ const restartTraps = `reboot() { trap 'exit 0' HUP TERM; (unset -f reboot; reboo
 	`shutdown() { case " $* " in *" now "* | *" +0 "*) trap 'exit 0' HUP TERM ;; esac; ` +
 	`(unset -f shutdown; shutdown "$@"); }; ` +
 	`systemctl() { case " $* " in *" reboot "*) trap 'exit 0' HUP TERM ;; esac; (unset -f systemctl; systemctl "$@"); }; `
-
-var shellShebangPattern = regexp.MustCompile(`^#!.*[/ ](ba|da)?sh( .*)?\n`)
-
-// injectRebootSignalTraps adds restartTraps to a shell script without changing its line numbers.
-func injectRebootSignalTraps(script string) string {
-	first := shellShebangPattern.FindString(script)
-	if first == "" && strings.HasPrefix(script, "#!") {
-		return script
-	}
-	return first + restartTraps + script[len(first):]
-}

@@ -1,4 +1,4 @@
-# Runs $script once, and records its start, output and exit status in a new directory.
+# Runs $_text once with the code in $run, and records its start, output and exit status in a new directory.
 # Input: the script's input, an empty line, the directory. With incomplete input nothing runs.
 set -eu
 input=
@@ -18,7 +18,7 @@ sync -f "$record"
 # Outlive the script if a shutdown kills it. The script inherits none of the connection's streams.
 trap : HUP TERM
 status=0
-sh -c "$script" <"$record/input" >"$record/output" 2>&1 || status=$?
+_text=$_text sh -c "$run" <"$record/input" >"$record/output" 2>&1 || status=$?
 echo "$status" >"$record/status"
 sync -f "$record"
 exit "$status"

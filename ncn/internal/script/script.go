@@ -11,13 +11,14 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/process"
+	"github.com/ncnkit/lifecycle/internal/userscript"
 )
 
 // StatusNotFound is the shell's exit status for a missing program.
 const StatusNotFound = 127
 
 // readNode is prepended to every script. It reads the node's name from the first line of input.
-const readNode = "IFS= read -r NODE\nexport NODE\n"
+const readNode = "IFS= read -r NODE; export NODE\n"
 
 // Runner runs a command on one machine.
 type Runner func(context.Context, lifecycle.Command) (lifecycle.Result, error)
@@ -48,7 +49,14 @@ type Script struct {
 
 // NewCommand returns a command that runs the script text with the given input.
 func NewCommand(name, text string, args []string) lifecycle.Command {
-	return lifecycle.Command{Name: name, Script: readNode + wrapForShebang(text), Args: args}
+	return lifecycle.Command{
+		Name: name, Script: readNode + userscript.Read + userscript.Run, Args: insertText(args, text, ""),
+	}
+}
+
+// insertText returns the arguments with the script between the node's name and the parameters.
+func insertText(args []string, text, prelude string) []string {
+	return slices.Concat(args[:1], []string{userscript.Encode(text, prelude)}, args[1:])
 }
 
 // FormatArgs returns the input of a script: the node's name, and key=value for each parameter,

@@ -31,7 +31,10 @@ func TestMalformedActionsAndChecksAreInvalid(t *testing.T) {
 			a.Phase = ncn.AfterJob
 			a.Roles = []lifecycle.Role{lifecycle.Worker}
 		},
-		"empty script": func(a *ncn.Action, _ *ncn.Check) { a.Do = ncn.Script{Run: " \n"} },
+		"empty script":    func(a *ncn.Action, _ *ncn.Check) { a.Do = ncn.Script{Run: " \n"} },
+		"CR in a script":  func(a *ncn.Action, _ *ncn.Check) { a.Do = ncn.Script{Run: "# a\rfalse"} },
+		"CR in its check": func(a *ncn.Action, _ *ncn.Check) { a.Do = ncn.Script{Run: "true", Check: "# a\rfalse"} },
+		"CR in a check":   func(_ *ncn.Action, c *ncn.Check) { c.Run, c.Script = nil, "# a\rfalse" },
 		"script on a node that is off": func(a *ncn.Action, _ *ncn.Check) {
 			a.Phase = ncn.Off
 			a.Do = ncn.Script{Run: "true"}

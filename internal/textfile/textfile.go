@@ -1,0 +1,55 @@
+// Package textfile reads the text files that users write, and resolves the paths in them.
+package textfile
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
+)
+
+// Decode returns data without its byte order mark, and converted to UTF-8 if the mark is that of
+// UTF-16. Windows programs write both. Data without a mark is unchanged.
+func Decode(data []byte) []byte {
+	text, _, _ := transform.Bytes(unicode.BOMOverride(transform.Nop), data) // bad UTF-16 becomes U+FFFD
+	return text
+}
+
+// Read is [os.ReadFile] followed by [Decode].
+func Read(path string) ([]byte, error) {
+	data, err := os.ReadFile(path)
+	return Decode(data), err
+}
+
+// shellExpansion matches what a shell would replace in a path: ~, ~USER/ and variables.
+var shellExpansion = regexp.MustCompile(`^~(.*/|$)|\$[{(A-Za-z_]`)
+
+// ResolvePath returns the path that a file in dir refers to. It expands a leading ~/, and leaves an
+// empty path empty. Variables and ~USER are an error, unless a file has that literal name. The
+// error begins with the path.
+func ResolvePath(dir, path string) (string, error) {
+	rest, isInHome := strings.CutPrefix(path, "~/")
+	if isInHome {
+		var err error
+		if dir, err = os.UserHomeDir(); err != nil {
+			return "", fmt.Errorf("%s: %w", path, err)
+		}
+	}
+	resolved, isRelative := rest, path != "" && !filepath.IsAbs(path)
+	if isRelative {
+		resolved = filepath.Join(dir, rest)
+	}
+
+	// Expanding would give a timer and an operator different journals, and so different locks.
+	if shellExpansion.MatchString(rest) {
+		if _, err := os.Lstat(resolved); err != nil {
+			return "", fmt.Errorf("%s does not exist, and variables and ~USER are not expanded: "+
+				"write the full path, or begin it with ~/", path)
+		}
+	}
+	return resolved, nil
+}
