@@ -47,7 +47,7 @@ enter() { # changes to an absolute path, and follows only trusted links, one com
 }
 print_mount_id() { # of a directory; see proc_pid_fdinfo(5). A file cannot be renamed from one mount to another.
   [ -d /proc/self/fdinfo ] || return 0
-  while read -r key value; do
-    [ "$key" != mnt_id: ] || printf %s "$value"
+  while read -r field; do # the caller's IFS may not split at a tab
+    case $field in mnt_id:*) printf %s "${field##*[!0-9]}" ;; esac
   done 3<"$1/." </proc/self/fdinfo/3
 }
