@@ -326,3 +326,58 @@ func TestRefusalForALostKeyNamesTheWayOut(t *testing.T) {
 
 	require.ErrorContains(t, err, "encrypt.recipients")
 }
+
+func TestInitNamesTheWayOutIfItCannotCreateTheFile(t *testing.T) {
+	store, dir := newStore(t)
+	key := newController(t, store, encodeKey(t, newEd25519(t)))
+	key.File = filepath.Join(t.TempDir(), "missing", storekey.FileName)
+
+	require.ErrorContains(t, key.Init(t.Context()), "make its directory writable")
+
+	require.Empty(t, listCopies(t, dir))
+}
+
+func TestConcurrentInitsOnOneControllerKeepTheirKey(t *testing.T) {
+	store, _ := newStore(t)
+	fast := newController(t, store, encodeKey(t, newEd25519(t)))
+	slow := fast
+	slow.Store = beforePut(store, 1, func() error { return fast.Init(t.Context()) })
+
+	require.NoError(t, slow.Init(t.Context()))
+
+	require.FileExists(t, fast.File)
+	require.NoError(t, fast.Check(t.Context()))
+}
+
+// The file may be the only key of another store.
+func TestInitThatLosesTheRaceKeepsAnOlderFile(t *testing.T) {
+	store, _ := newStore(t)
+	sshKey := encodeKey(t, newEd25519(t))
+	fast := newController(t, store, sshKey)
+	slow := newController(t, beforePut(store, 1, func() error { return fast.Init(t.Context()) }), sshKey)
+	older, err := age.GenerateX25519Identity()
+	require.NoError(t, err)
+	require.NoError(t, os.WriteFile(slow.File, []byte(older.String()), 0o600))
+
+	require.ErrorContains(t, slow.Init(t.Context()), "is not a key for this store")
+
+	require.Equal(t, older.String(), readFile(t, slow.File))
+}
+
+type storeWithUnreadableKey struct{ backup.Store }
+
+func (s storeWithUnreadableKey) Get(ctx context.Context, name string) (io.ReadCloser, error) {
+	if strings.HasPrefix(name, "backup-key/") {
+		return nil, lifecycle.Unavailable.Errorf("connection reset")
+	}
+	return s.Store.Get(ctx, name)
+}
+
+func TestFailedLookupOfTheKeyIsNotTakenForNoKey(t *testing.T) {
+	store, _ := newStore(t)
+	key := newController(t, storeWithUnreadableKey{store}, encodeKey(t, newEd25519(t)))
+
+	_, err := backUp(t, key.NewStore(), "run")
+
+	require.ErrorIs(t, err, lifecycle.Unavailable)
+}

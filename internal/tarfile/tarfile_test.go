@@ -13,15 +13,19 @@ import (
 )
 
 // forgeSparse returns an archive with one sparse file, whose content is a map and zeros.
-func forgeSparse(t *testing.T, size, extents string, dataSize int) io.Reader {
+func forgeSparse(t *testing.T, size, extents string, dataSize int, changes ...func(*tar.Header)) io.Reader {
 	content := extents + strings.Repeat("\x00", -len(extents)&511+dataSize)
 	var archive bytes.Buffer
 	w := tar.NewWriter(&archive)
-	require.NoError(t, w.WriteHeader(&tar.Header{
+	h := &tar.Header{
 		Typeflag: tar.TypeReg, Name: "stand-in", Size: int64(len(content)), PAXRecords: map[string]string{
 			"GNU.sparse_major": "1", "GNU.sparse_minor": "0", "GNU.sparse_name": "f", "GNU.sparse_realsize": size,
 		},
-	}))
+	}
+	for _, change := range changes {
+		change(h)
+	}
+	require.NoError(t, w.WriteHeader(h))
 	_, err := io.WriteString(w, content)
 	require.NoError(t, err)
 	require.NoError(t, w.Close())
@@ -41,6 +45,8 @@ func TestForgedSparseMapIsRefused(t *testing.T) {
 		"overlap":          {"4096", "2\n0\n1024\n512\n512\n", 1536, "invalid"},
 		"beyond the end":   {"4096", "1\n4096\n512\n", 512, "invalid"},
 		"unaligned":        {"4096", "1\n1\n512\n", 512, "invalid"},
+		"partial block":    {"4096", "1\n0\n100\n", 100, "invalid"},
+		"not a digit":      {"4096", "1\n0\n50<\n", 512, "invalid"}, // "<" is "0" plus 12
 		"too little data":  {"4096", "1\n0\n1024\n", 512, "does not match"},
 		"too much data":    {"4096", "1\n0\n512\n", 1024, "does not match"},
 	}
@@ -50,6 +56,43 @@ func TestForgedSparseMapIsRefused(t *testing.T) {
 
 			require.ErrorIs(t, err, ErrSparse)
 			require.ErrorContains(t, err, tt.want)
+		})
+	}
+}
+
+func TestOtherSparseFormatsAreRefused(t *testing.T) {
+	tests := map[string]func(*tar.Header){
+		"version 1.1":        func(h *tar.Header) { h.PAXRecords["GNU.sparse_minor"] = "1" },
+		"not a regular file": func(h *tar.Header) { h.Typeflag = tar.TypeCont },
+		"old GNU format": func(h *tar.Header) {
+			h.Typeflag, h.Format, h.PAXRecords = tar.TypeGNUSparse, tar.FormatGNU, nil
+		},
+	}
+	for name, change := range tests {
+		t.Run(name, func(t *testing.T) {
+			_, err := NewReader(forgeSparse(t, "4096", "1\n0\n512\n", 512, change)).Next()
+
+			require.ErrorIs(t, err, ErrSparse)
+			require.ErrorContains(t, err, "--format=posix")
+		})
+	}
+}
+
+func TestMalformedACLsAreDetected(t *testing.T) {
+	const owner = "\x01\x00\x06\x00\xff\xff\xff\xff" // user::rw-
+	tests := map[string]struct {
+		acl     string
+		isValid bool
+	}{
+		"well-formed":     {aclVersion + owner, true},
+		"no version":      {owner, false},
+		"truncated entry": {aclVersion + owner + owner[:4], false},
+		"unknown tag":     {aclVersion + owner + "\x40" + owner[1:], false},
+	}
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			require.Equal(t, tt.isValid, Attributes{AccessACL: tt.acl}.HasValidACLs())
+			require.Equal(t, tt.isValid, Attributes{DefaultACL: tt.acl}.HasValidACLs())
 		})
 	}
 }

@@ -125,3 +125,17 @@ PATH=/usr/bin:/bin exec findmnt "$@"`)
 		})
 	}
 }
+
+// The stand-in for timeout acts as if each command had hung with the server and was killed.
+func TestMountScriptGivesUpOnAServerThatHangs(t *testing.T) {
+	root := t.TempDir()
+	writeProgram(t, root+"/bin/timeout", "exit 137")
+	writeProgram(t, root+"/bin/mount", "")
+	writeProgram(t, root+"/bin/findmnt", "")
+	share := Mount{Source: "h:/a", Target: root + "/n", Type: "nfs", Options: "hard"}
+
+	output, err := runWithFstab(t, root, "", "ncn.mount", share.scriptArgs()...)
+
+	require.EqualError(t, err, "exit status 65")
+	require.Contains(t, output, "the server of ROOT/n responds")
+}

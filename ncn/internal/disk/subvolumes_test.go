@@ -8,6 +8,18 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
+// Consent to lose a subvolume must not cover another one that has since taken its name.
+func TestRecreatedSubvolumeHasAnotherIdentity(t *testing.T) {
+	identity := func(id string) string {
+		listing := "mounted / /dev/sda1 /@ u btrfs rw,subvol=/@\nsubvolume /dev/sda1 " + id + " @db\n"
+		s := surveyOf(listing, systemDisk("sda", partition("sda1", "btrfs", "")))
+		require.Len(t, s.Data, 1)
+		return s.Data[0].Identity
+	}
+
+	require.NotEqual(t, identity("257"), identity("300"))
+}
+
 func TestSurveyFindsUnmountedSubvolumes(t *testing.T) {
 	const part = "wwn-0xsda-part1"
 	tests := map[string]struct {

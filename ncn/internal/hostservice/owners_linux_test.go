@@ -261,3 +261,66 @@ END
 
 	require.Equal(t, "0 102", s.shell("stat -c %u etc/shadow lib/moved/shadow"))
 }
+
+// The stand-in for mv lets the service's account act once the files with ACLs have been listed.
+func TestFixOwnersSetsNoACLOnAFileThatWasSwappedIn(t *testing.T) {
+	skipWithout(t, "setfacl")
+	tests := map[string]string{
+		"symbolic link":    "ln -sf $PWD/other/file lib/data/sub/file",
+		"link in a parent": "rm -r lib/data/sub; ln -s $PWD/other lib/data/sub; command chown -h 101 lib/data/sub",
+		"root's file":      "command chown 0 other/file; ln -f other/file lib/data/sub/file",
+	}
+	for name, swap := range tests {
+		t.Run(name, func(t *testing.T) {
+			s := installSystem(t, 102)
+			s.stop()
+			s.shell(`put 101 lib/data lib/data/sub other; touch lib/data/sub/file other/file
+				chown 101 lib/data/sub/file other/file; setfacl -m u:101:rw lib/data/sub/file`)
+			swap := "(cd " + s.root + "; " + swap + "; touch swapped)"
+			s.standIns = `mv() { command mv "$@"; case $2 in *,acls) ` + swap + " ;; esac; }"
+
+			_ = s.fixOwners() // only a link is an error
+
+			require.FileExists(t, s.root+"/swapped")
+			require.Empty(t, s.shell("getfacl -s other/file"))
+		})
+	}
+}
+
+// The stand-in for xargs lets the account replace the directory after its files have changed owner.
+func TestFixOwnersDoesNotFollowALinkThatReplacesTheDirectoryItself(t *testing.T) {
+	s := installSystem(t, 102)
+	s.stop()
+	s.shell("put 101 lib lib/data; put 0 etc")
+	s.standIns = "xargs() (cd " + s.root + "/lib; mv data moved; ln -s ../etc data; chown -h 101 data)"
+
+	require.Error(t, s.fixOwners())
+
+	require.Equal(t, "0", s.shell("stat -c %u etc"))
+}
+
+// In a list of lines, the part of the name after the newline would be the path of another file.
+func TestFixOwnersIsNotMisledByANewlineInAName(t *testing.T) {
+	s := installSystem(t, 102)
+	s.stop()
+	s.shell("put 101 lib/data; put 102 home \"lib/data/a\n$PWD/home\"")
+
+	require.NoError(t, s.fixOwners())
+
+	require.Equal(t, "102", s.shell("stat -c %u home"))
+}
+
+// The stand-in for mktemp returns a directory that the service's account has replaced.
+func TestFixOwnersCopiesCapabilitiesOnlyInADirectoryOfRoot(t *testing.T) {
+	skipWithout(t, "setcap")
+	s := installSystem(t, 102)
+	s.stop()
+	s.shell(`put 101 lib/data; put 0 bin; touch lib/data/ping; chown 101 lib/data/ping
+		setcap cap_net_raw+ep lib/data/ping
+		printf '#!/bin/sh\ninstall -d -m 700 -o 101 swapped; echo swapped' >bin/mktemp; chmod +x bin/mktemp`)
+	s.standIns = "PATH=" + s.root + "/bin:$PATH"
+
+	require.Error(t, s.fixOwners())
+
+	require.Equal(t, "101", s.shell("stat -c %u lib/data/ping; ls -A lib/data/swapped"))
+}

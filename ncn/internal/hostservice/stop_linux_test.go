@@ -2,6 +2,7 @@ package hostservice
 
 import (
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -66,6 +67,7 @@ func TestStopReportsAnUncleanEnd(t *testing.T) {
 		"exit status 1":              `RESULT=exit-code MAIN='1 1'`,
 		"failed ExecStop":            `RESULT=exit-code MAIN='2 15'`,
 		"core dump":                  `RESULT=core-dump MAIN='3 11'`,
+		"watchdog":                   `RESULT=watchdog MAIN='3 6'`,
 		"crash without a core":       `RESULT=signal MAIN='2 6'`,
 		"killed container":           `ENGINE=docker INSPECTED=137`,
 		"failed container":           `ENGINE=podman INSPECTED=1`,
@@ -125,6 +127,16 @@ func TestStopAcceptsACleanEnd(t *testing.T) {
 			require.Empty(t, killed)
 		})
 	}
+}
+
+// Without the list of its containers, nothing would show that one of them was killed.
+func TestStopChangesNothingIfTheContainersCannotBeListed(t *testing.T) {
+	m, db := newStoppingMachine(t, `ENGINE=docker; docker() { [ "$1" != ps ]; }`)
+
+	_, err := Stop(t.Context(), m, db)
+
+	require.Error(t, err)
+	require.NoFileExists(t, filepath.Dir(db.Dir)+"/has-stopped")
 }
 
 // CheckRunning decides whether a service may be waiting for its socket or timer.

@@ -1,0 +1,163 @@
+package files
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/internal/runenv"
+	"github.com/ncnkit/lifecycle/internal/tarfile"
+)
+
+var systemShell = toolbox{name: "sh", shell: []string{"/bin/sh"}}
+
+func TestAttributeCountsAsSavedOnlyIfTheBackupHasIt(t *testing.T) {
+	listed := backup.Manifest{Version: 2, Entries: []backup.Entry{{Path: "f", Attributes: "user.k=abc"}}}
+	sealed := func(version int) backup.Manifest {
+		return backup.Manifest{Version: version, Sealed: &backup.Sealing{}}
+	}
+	tests := map[string]struct {
+		manifest  backup.Manifest
+		attribute attribute
+		isSaved   bool
+	}{
+		"listed":                        {listed, attribute{"f", "user.k", 3}, true},
+		"its value has grown":           {listed, attribute{"f", "user.k", 4}, false},
+		"volatile file":                 {listed, attribute{"busy/f", "user.k", 3}, true},
+		"volatile file, unsupported":    {listed, attribute{"busy/f", "trusted.k", 3}, false},
+		"encrypted":                     {sealed(2), attribute{"f", "user.k", 3}, true},
+		"encrypted, unsupported":        {sealed(2), attribute{"f", "trusted.k", 3}, false},
+		"encrypted in the first format": {sealed(1), attribute{"f", "user.k", 3}, false},
+	}
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			isSaved := Backup{Volatile: []string{"/busy"}}.newSavedTest(tt.manifest)
+
+			require.Equal(t, tt.isSaved, isSaved(tt.attribute))
+		})
+	}
+}
+
+func TestHardLinksDoNotMultiplyAttributesWithoutLimit(t *testing.T) {
+	const perFile, links = 2048, 2100
+	listing := `-rw-------* 0/0 0 2026-01-02 03:04 "f"` + "\n" + strings.Repeat("  x: 1 user.k\n", perFile) +
+		strings.Repeat(`hrw------- 0/0 0 2026-01-02 03:04 "g" link to "f"`+"\n", links)
+
+	count := len(parseAttributes(listing))
+
+	require.Equal(t, maxAttributes, count)
+}
+
+func TestUnsupportedSparseFileOfTheNodeIsARefusal(t *testing.T) {
+	write := func(io.Writer) (tarReport, error) { return tarReport{}, nil }
+
+	_, err := pipeTar(t.Context(), write, func(io.Reader) error { return tarfile.ErrSparse })
+
+	require.ErrorIs(t, err, lifecycle.Precondition)
+}
+
+// One mv for all files of a large directory would fail with "Argument list too long".
+func TestFilesOfOneDirectoryAreMovedInBatches(t *testing.T) {
+	var m backup.Manifest
+	for i := range 401 {
+		m.Entries = append(m.Entries, backup.Entry{Path: fmt.Sprint("file", i), Type: backup.File})
+	}
+	plan := newUnpackPlan(m, nil, nil)
+
+	require.NoError(t, plan.placeEntries(m, nil))
+
+	require.Equal(t, 3, strings.Count(strings.Join(plan.steps, "\n"), "move "))
+}
+
+// disconnectingRunner loses the connection before the script of a restore starts.
+type disconnectingRunner struct{ lifecycle.Runner }
+
+func (r disconnectingRunner) Run(ctx context.Context, n lifecycle.Node, c lifecycle.Command) (lifecycle.Result, error) {
+	if c.Name != "ncn.restore" {
+		return r.Runner.Run(ctx, n, c)
+	}
+	_, _ = io.Copy(io.Discard, c.Stdin)
+	return lifecycle.Result{}, lifecycle.Unknown.Errorf("connection lost")
+}
+
+func TestEqualFilesDoNotProveThatAttributesWereRestored(t *testing.T) {
+	tr, b := backUpWithAttribute(t, systemShell, "data/file", "user.k", "saved")
+	require.NoError(t, syscall.Setxattr(tr.pathOf("data/file"), "user.k", []byte("other"), 0))
+	r := restoreFixture{backup: b}
+
+	err := r.runRestore(t.Context(), disconnectingRunner{b.Machine.Exec})
+
+	require.ErrorIs(t, err, lifecycle.Unknown)
+}
+
+func TestFileThatAppearsJustBeforeARestoreIsSavedFirst(t *testing.T) {
+	tr, b := backUpWithAttribute(t, systemShell, "data/file", "user.k", "v")
+	m, err := b.ReadBack(t.Context(), b.Source)
+	require.NoError(t, err)
+	installed := time.Now().Add(-time.Hour)
+	require.NoError(t, os.Chtimes(tr.dir, installed, installed))
+	tr.putEntry(t, "data/file", "written since the restore looked", 0o600, 0)
+
+	require.NoError(t, b.backUpFilesToOverwrite(t.Context(), m, map[string]fileStat{}))
+
+	all, err := backup.List(t.Context(), b.Store, "n1")
+	require.NoError(t, err)
+	require.Len(t, all, 2)
+	require.Equal(t, "run-1.replaced", all[0].Run)
+}
+
+// If a directory has replaced a sparse file, tar sends all that is in it.
+func TestOnlyRequestedSparseFilesAreKeptInMemory(t *testing.T) {
+	r := backUpDataOfAUser(t, systemShell)
+
+	stats, err := r.backup.statSparseFiles(t.Context(), backup.Manifest{}, []string{r.pathOf("home/data")[1:]})
+
+	require.NoError(t, err)
+	require.Len(t, stats, 1)
+}
+
+func TestArchiveIsVerifiedAgainAfterAnInstallation(t *testing.T) {
+	ctx := context.WithValue(t.Context(), runenv.CacheKey{}, new(sync.Map))
+	b := backUpDataOfAUser(t, systemShell).backup
+	b.Source, b.Installs = b.Prefix, true
+	b.Store = &changingStore{Store: b.Store, other: []byte("damaged since the wipe")}
+	_, err := b.ReadBack(ctx, b.Source)
+	require.NoError(t, err)
+	hasBegun := false
+
+	_, err = b.download(ctx, func(context.Context, io.Reader, backup.Manifest) error {
+		hasBegun = true
+		return nil
+	})
+
+	require.ErrorIs(t, err, lifecycle.Precondition)
+	require.False(t, hasBegun)
+}
+
+type listOnlyStore struct{ backup.Store }
+
+func (listOnlyStore) Get(context.Context, string) (io.ReadCloser, error) {
+	return nil, lifecycle.Denied.Errorf("access denied")
+}
+
+func TestRepeatedReadBackNoticesThatTheStoreDeniesReads(t *testing.T) {
+	ctx := context.WithValue(t.Context(), runenv.CacheKey{}, new(sync.Map))
+	b := backUpDataOfAUser(t, systemShell).backup
+	_, err := b.ReadBack(ctx, b.Prefix)
+	require.NoError(t, err)
+	b.Store = listOnlyStore{b.Store}
+
+	_, err = b.ReadBack(ctx, b.Prefix)
+
+	require.ErrorIs(t, err, lifecycle.Denied)
+}
