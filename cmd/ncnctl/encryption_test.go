@@ -79,6 +79,14 @@ func TestDoctorTestsTheCopyOfTheKey(t *testing.T) {
 	require.Contains(t, requireExit(t, l, exitFailed, "doctor"), "damaged")
 }
 
+// Another controller has its own encrypt, so the store is marked but has no generated key.
+func TestDoctorFailsIfTheStoreNeedsAKeyThatTheSiteLacks(t *testing.T) {
+	l := startLab(t, lab.Config{Masters: 1, Workers: 2})
+	require.NoError(t, os.RemoveAll(labPath(l, "backups/backup-key")))
+
+	require.Regexp(t, `accepts\s+only\s+encrypted`, requireExit(t, l, exitFailed, "doctor"))
+}
+
 func TestSiteWithoutAnSSHKeyFileNeedsItsOwnKey(t *testing.T) {
 	const site = "{cluster: c, inventory: kubernetes, kubeconfig: k, journal: j, backups: b, credentials: c.json, " +
 		"ssh: {config: config, knownHosts: kh}"
@@ -99,6 +107,7 @@ func TestSiteWithoutAnSSHKeyFileNeedsItsOwnKey(t *testing.T) {
 
 	require.NoError(t, err)
 	require.NoFileExists(t, filepath.Join(dir, "backup.key"))
+	require.ErrorIs(t, loadSiteIn(t, dir).CheckBackupKey(t.Context()), lifecycle.NotFound)
 	require.ErrorIs(t, backup.CheckEncryption(t.Context(), store), lifecycle.Precondition, "others need a key too")
 }
 
@@ -112,4 +121,15 @@ func TestMoveCarriesTheBackupKey(t *testing.T) {
 	moved, err := l.Cluster().Machine("ncn-m002").ReadFile("/var/lib/moved/backup.key")
 	require.NoError(t, err)
 	require.Equal(t, key, moved)
+}
+
+// The site file has an ID, so an empty directory is a store that is not mounted.
+func TestInitStoreWritesNoKeyToAnUnmountedStore(t *testing.T) {
+	l := startLab(t, lab.Config{Masters: 1, Workers: 2})
+	require.NoError(t, os.RemoveAll(labPath(l, "backups")))
+
+	_, err := loadSite(t, l).InitBackupStore(t.Context())
+
+	require.ErrorIs(t, err, lifecycle.Precondition)
+	require.NoDirExists(t, labPath(l, "backups"))
 }

@@ -3,11 +3,13 @@ package main
 import (
 	"os"
 	"regexp"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/ncn"
 )
 
 func TestPrintedCommandUnpacksTheRescueCopyOfItsJob(t *testing.T) {
@@ -30,6 +32,16 @@ func TestPrintedCommandUnpacksTheRescueCopyOfItsJob(t *testing.T) {
 	})
 }
 
+func TestRescueCopiesOfEarlierJobsAreNotPrinted(t *testing.T) {
+	onKubeadmCluster(t, withoutBMCs, func(o operator) {
+		o.expect(exitOK, "rebuild worker1 --confirm worker1")
+
+		stdout, _ := o.expect(exitOK, "rebuild worker1 --confirm worker1")
+
+		require.Len(o.t, regexp.MustCompile(`--unpack \S+`).FindAllString(stdout, -1), 1)
+	})
+}
+
 func TestEachRescueCopyOfAJobIsUnpackedIntoItsOwnDirectory(t *testing.T) {
 	onKubeadmCluster(t, withoutBMCs, func(o operator) {
 		o.failJobAt("worker1", "arm", "rebuild worker1")
@@ -39,4 +51,13 @@ func TestEachRescueCopyOfAJobIsUnpackedIntoItsOwnDirectory(t *testing.T) {
 		dirs := regexp.MustCompile(`--unpack \S+`).FindAllString(stdout, -1)
 		require.Equal(o.t, []string{"--unpack worker1.rescue", "--unpack worker1.rescue.2"}, dirs)
 	})
+}
+
+func TestPromptNamesTheNodesWithoutARescueCopy(t *testing.T) {
+	var out strings.Builder
+	nodes := []ncn.NodePreview{{Node: "worker1", TakesRescueCopy: true}, {Node: "worker2"}}
+
+	printFateOfOtherFiles(&console{w: &out}, ncn.Spec{Op: ncn.OpRebuild}, nodes)
+
+	require.Contains(t, out.String(), "Nodes without a new rescue copy: worker2\n")
 }

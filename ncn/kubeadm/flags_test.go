@@ -203,3 +203,17 @@ func TestAnotherMasterRendersForABrokenKubeadm(t *testing.T) {
 	require.ErrorContains(t, err, "kubeadm config validate")
 	require.NotContains(t, err.Error(), "hunter2")
 }
+
+func TestPendingUpgradeExcusesOnlyTheImage(t *testing.T) {
+	l := newMasterLab(t)
+	for _, pod := range []string{server, "kube-controller-manager", scheduler} {
+		l.editManifest(pod, ":v1.34.3", ":v1.33.10")
+	}
+	l.editManifest(server, "--allow-privileged=true", "--allow-privileged=false")
+
+	losses, err := l.listLosses()
+
+	require.NoError(t, err)
+	require.Len(t, losses, 1)
+	require.Contains(t, losses[0].ID, "allow-privileged")
+}

@@ -105,3 +105,31 @@ func TestRemainsOfAWipeAreNoLoss(t *testing.T) {
 		require.NoError(t, f.Run(ncn.OpRebuild, "ncn-m002"))
 	})
 }
+
+func TestRawDataOnADiskThatWasAddedAfterTheWipeIsALoss(t *testing.T) {
+	rig.Run(t, rig.SmallestCSM(), func(t *testing.T, f *rig.Fixture) {
+		f.PrepareFor(ncn.OpWipe, "ncn-w002")
+		f.RunAll("ncn-w002", ncn.OpWipe)
+		addDisk(f.Cluster.Machine("ncn-w002"), withRawData)
+
+		require.ErrorContains(t, f.Run(ncn.OpRebuild, "ncn-w002"), rawDiskLoss)
+	})
+}
+
+// The permit already names the disk, but the wipe has not touched it yet.
+func TestRawDataThatAppearsDuringTheDrainIsALoss(t *testing.T) {
+	rig.Run(t, rig.SmallestCSM(), func(t *testing.T, f *rig.Fixture) {
+		machine := f.Cluster.Machine("ncn-w002")
+		addDisk(machine, func(*blockdev.Device) {})
+		f.After("drain", func() {
+			machine.ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
+				withRawData(disks[len(disks)-1])
+				return disks
+			})
+		})
+
+		require.ErrorContains(t, f.Run(ncn.OpRebuild, "ncn-w002"), rawDiskLoss)
+
+		rig.RequireNotErased(t, f.Cluster, "ncn-w002")
+	})
+}

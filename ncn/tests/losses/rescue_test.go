@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path"
@@ -199,9 +200,13 @@ func TestOldLogsDoNotRefuseANode(t *testing.T) {
 	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
 		writeOnlyCopies(t, n.Machine, "/var/log/syslog")
 		n.Site.Exec = largeFile{n.Site.Exec, "/var/log/syslog.9", 50 << 30}
+		var backedUp lifecycle.Event
+		n.AfterStep("backup", func(e lifecycle.Event) { backedUp = e })
 
 		require.NoError(t, n.Rebuild())
 
+		require.True(t, backedUp.Warning)
+		require.Contains(t, backedUp.Detail, "omits the 1 oldest logs")
 		requireRescued(t, n.Site, n.Node, "/var/log/syslog")
 	})
 }
@@ -312,5 +317,88 @@ func TestRescueCopyIsNotASourceForARestore(t *testing.T) {
 
 		_, err := n.Machine.Stat("/etc/sudoers.d/ops")
 		require.ErrorIs(t, err, fs.ErrNotExist, "the copy is not restored")
+	})
+}
+
+func TestGapThatAppearsWhileTheJobIsInterruptedStopsTheRebuild(t *testing.T) {
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		n.KillJobAfter("backup", n.Spec())
+		n.RestartController()
+		writeOnlyCopies(t, n.Machine, "/etc/two\nlines")
+
+		require.ErrorContains(t, n.ContinueJob(), "loss ID: data:unknown")
+
+		n.RequireOldSystem()
+	})
+}
+
+// damagedRescueStore returns garbage for the archive of a rescue copy.
+type damagedRescueStore struct{ backup.Store }
+
+func (s damagedRescueStore) Get(ctx context.Context, key string) (io.ReadCloser, error) {
+	if strings.Contains(key, ncn.RescueSuffix+"/") && path.Ext(key) == ".zst" {
+		return io.NopCloser(strings.NewReader("garbage")), nil
+	}
+	return s.Store.Get(ctx, key)
+}
+
+// The node's backup marks the step as done, so it must not follow a bad copy.
+func TestDamagedRescueCopyFailsBeforeTheBackup(t *testing.T) {
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		n.Site.Backups = damagedRescueStore{n.Site.Backups}
+
+		require.ErrorContains(t, n.Rebuild(), "worker2.rescue")
+
+		backups, err := backup.List(t.Context(), n.Site.Backups, n.Node)
+		require.NoError(t, err)
+		require.Empty(t, backups)
+		n.RequireOldSystem()
+	})
+}
+
+func TestRebuildIsRefusedIfTheRescueCopyCannotBeMeasured(t *testing.T) {
+	rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
+		rig.FailCommand(n.Cluster, "ncn.rescue-list", lifecycle.Unavailable.Errorf("connection reset"))
+
+		_, err := rig.PlanHost(t.Context(), n.Site.Host(n.Name), ncn.OpRebuild, ncn.Worker)
+
+		require.ErrorContains(t, err, "cannot list the files for the rescue copy")
+	})
+}
+
+// The first program stands for a release that took no rescue copy.
+func TestBackupWithoutARescueCopyIsTakenAgainByAProgramThatWantsOne(t *testing.T) {
+	rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
+		writeOnlyCopies(t, n.Machine, "/etc/sudoers.d/ops")
+		n.Site.DisposablePaths = []string{"/"}
+		id := n.KillJobAfter("backup", rig.RebuildSpec(n.Name))
+		n.Site.DisposablePaths = nil
+
+		require.NoError(t, n.Jobs().Execute(t.Context(), id))
+
+		requireRescued(t, n.Site, n.Name, "/etc/sudoers.d/ops")
+	})
+}
+
+// runningCeph makes a node report that a Ceph daemon is running.
+type runningCeph struct{ lifecycle.Runner }
+
+func (r runningCeph) Run(ctx context.Context, n lifecycle.Node, c lifecycle.Command) (lifecycle.Result, error) {
+	out, err := r.Runner.Run(ctx, n, c)
+	if c.Name == "ncn.inspect" && n.Name == "ncn-w002" && err == nil {
+		out.Stdout = append(out.Stdout, "ceph running\n"...)
+	}
+	return out, err
+}
+
+func TestRebootOfAWipedNodeThatIsStillInUseTakesARescueCopy(t *testing.T) {
+	rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
+		n.MustRunOps(ncn.Drain, ncn.Wipe)
+		writeOnlyCopies(t, n.Machine, "/etc/written-after-the-wipe")
+		n.Site.Exec = runningCeph{n.Site.Exec}
+
+		n.MustRunOps(ncn.Reboot)
+
+		requireRescued(t, n.Site, n.Name, "/etc/written-after-the-wipe")
 	})
 }

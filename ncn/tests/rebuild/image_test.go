@@ -1,10 +1,12 @@
 package rebuild_test
 
 import (
+	"fmt"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/internal/test/level"
@@ -131,4 +133,33 @@ func TestImageThatChangesAfterThePowerOnFailsTheRebuild(t *testing.T) {
 
 		require.ErrorContains(t, err, "the node booted ncn-images/k8s/0.2.99, but the plan has")
 	})
+}
+
+// Whichever read of the last check fails, the node must not boot an image that nobody has seen.
+func TestFailedReadOfBSSDoesNotHideAReplacedImage(t *testing.T) {
+	for _, part := range []string{"kernel", "metal.server"} {
+		for failing := 1; failing <= 5; failing++ {
+			t.Run(fmt.Sprint(part, ", read ", failing), func(t *testing.T) {
+				rig.RunOnNode(t, fakes.CSM12, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
+					old, reads := rig.GetBSSEntry(t, n.Cluster, n.Machine.XName()), 0
+					n.After("power-off", func() {
+						editBSSEntry(n, func(e *bss.Entry) error { return undoImage(e, old, part) })
+					})
+					n.OnCall(func(call fakes.Call) error {
+						if call.Op != fakes.BSSGet || call.By.Step != "power-on" {
+							return nil
+						}
+						if reads++; reads == failing {
+							return lifecycle.Denied.Errorf("the token has expired")
+						}
+						return nil
+					}, nil)
+
+					require.Error(t, n.Jobs().Execute(t.Context(), n.Submit(rig.UpgradeSpec(n.Name))))
+
+					require.Equal(t, 1, n.Machine.Generation())
+				})
+			})
+		}
+	}
 }

@@ -1,6 +1,7 @@
 package standalone_test
 
 import (
+	"sync"
 	"testing"
 	"time"
 
@@ -13,11 +14,17 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// changeUnitAtReboot gives host1 a unit that behaves differently after the next reboot.
+// changeUnitAtReboot gives host1 a unit that changes between the next boot and the services check.
 func changeUnitAtReboot(f *rig.Fixture, name string, before, after fakes.Unit) {
 	host := f.Machine("host1")
 	host.SetUnit(name, before)
-	f.After("reboot", func() { host.SetUnit(name, after) })
+	change := sync.OnceFunc(func() { host.SetUnit(name, after) })
+	f.OnCall(func(call fakes.Call) error {
+		if call.Name == "ncn.service-states" && host.BootCount() > 1 {
+			change()
+		}
+		return nil
+	}, nil)
 }
 
 func TestWaiverOfAnotherCheckDoesNotExcuseACrashingCanary(t *testing.T) {
