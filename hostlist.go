@@ -2,8 +2,11 @@ package lifecycle
 
 import (
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
+	"unicode"
+	"unicode/utf8"
 )
 
 // maxExpandedHosts bounds the memory that a mistyped range can take.
@@ -12,13 +15,18 @@ const maxExpandedHosts = 100_000
 // ExpandHosts expands host lists into names, in the order given. The syntax is that of Slurm's
 // "scontrol show hostnames": "ncn-w[001-003,7],ncn-m001". A number is padded with zeros to the
 // width of the range's first number. A name may have several ranges; the last one varies fastest.
-// Duplicates are kept, and names are not checked: see [CheckName].
+// Commas and white space separate the names. Duplicates and case are kept, and names are not
+// checked: see [CheckName].
 //
-// An empty name, a malformed or descending range, and more than 100,000 names are [Invalid].
+// A list without names, a malformed or descending range, and more than 100,000 names are [Invalid].
 func ExpandHosts(lists ...string) ([]string, error) {
 	var hosts []string
 	for _, list := range lists {
-		for _, pattern := range splitHostList(list) {
+		patterns := splitHostList(list)
+		if len(patterns) == 0 {
+			return nil, Invalid.Errorf("host list %.80q is empty: name a host", list)
+		}
+		for _, pattern := range patterns {
 			names, err := expandHostPattern(pattern, maxExpandedHosts-len(hosts))
 			if err != nil {
 				return nil, Invalid.Errorf("host list %.80q: %w", list, err)
@@ -29,24 +37,26 @@ func ExpandHosts(lists ...string) ([]string, error) {
 	return hosts, nil
 }
 
-// splitHostList splits a list at the commas outside of brackets.
+// splitHostList splits a list at the commas and white space outside of brackets.
 func splitHostList(list string) (patterns []string) {
 	start, inRange := 0, false
 	for i, c := range list {
 		switch {
 		case c == '[' || c == ']':
 			inRange = c == '['
-		case c == ',' && !inRange:
+		case isListSeparator(c) && !inRange:
 			patterns = append(patterns, list[start:i])
-			start = i + 1
+			start = i + utf8.RuneLen(c)
 		}
 	}
-	return append(patterns, list[start:])
+	return slices.DeleteFunc(append(patterns, list[start:]), func(pattern string) bool { return pattern == "" })
 }
 
+func isListSeparator(c rune) bool { return c == ',' || unicode.IsSpace(c) }
+
 func expandHostPattern(pattern string, limit int) ([]string, error) {
-	if pattern == "" || len(pattern) > 4096 {
-		return nil, fmt.Errorf("a name has %d characters: must have 1 to 4096", len(pattern))
+	if len(pattern) > 4096 {
+		return nil, fmt.Errorf("a name has %d characters: must have at most 4096", len(pattern))
 	}
 
 	names := []string{""}
@@ -82,7 +92,8 @@ func expandHostPattern(pattern string, limit int) ([]string, error) {
 
 // expandNumberRanges returns the numbers of "001-003,7".
 func expandNumberRanges(ranges string) (numbers []string, err error) {
-	for part := range strings.SplitSeq(ranges, ",") {
+	for part := range strings.SplitSeq(strings.TrimRightFunc(ranges, isListSeparator), ",") {
+		part = strings.TrimSpace(part)
 		low, high, isRange := strings.Cut(part, "-")
 		if !isRange {
 			high = low

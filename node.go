@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
+	"strings"
 )
 
 // Role is the purpose of a node. The inventory decides the role, not the node's name.
@@ -89,6 +90,10 @@ var nodeNamePattern = regexp.MustCompile(`^` + dnsLabel + `(\.` + dnsLabel + `)*
 func CheckName(name string) error {
 	if len(name) <= 253 && nodeNamePattern.MatchString(name) {
 		return nil
+	}
+	meant := strings.ToLower(strings.ReplaceAll(strings.TrimSpace(name), "_", "-"))
+	if meant != name && CheckName(meant) == nil {
+		return Invalid.Errorf("%q is not a node name: did you mean %s?", name, meant)
 	}
 	return Invalid.Errorf("%q is not a node name: must be an RFC 1123 name such as ncn-w001",
 		name)

@@ -46,12 +46,17 @@ func (s *Service) locate(ctx context.Context, name string) (id, host string, err
 		}
 	}
 
-	id, err = s.findJobOfHost(ctx, name)
+	host = name
+	id, err = s.findJobOfHost(ctx, host)
+	if id == "" && err == nil && name != strings.ToLower(name) {
+		host = strings.ToLower(name)
+		id, err = s.findJobOfHost(ctx, host)
+	}
 	switch {
 	case err != nil:
 		return "", "", err
 	case id != "":
-		return id, name, nil
+		return id, host, nil
 	case isUnusedID && randid.MayBeAbbreviation(name):
 		id, err = s.expandAbbreviation(ctx, name)
 		return id, "", err

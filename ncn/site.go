@@ -280,13 +280,13 @@ func (s *Site) checkUsable() error {
 	)
 }
 
-// findNode looks up a node by name or alias. Callers must use the returned name from then on,
-// because it identifies the lock, the backups and the Kubernetes Node.
+// findNode looks up a node by name or alias, in any case. Callers must use the returned name from
+// then on, because it identifies the lock, the backups and the Kubernetes Node.
 func (s *Site) findNode(ctx context.Context, name string) (lifecycle.Node, error) {
-	if err := lifecycle.CheckName(name); err != nil {
+	if err := lifecycle.CheckName(strings.ToLower(name)); err != nil {
 		return lifecycle.Node{}, err
 	}
-	node, err := s.Inventory.Node(ctx, name)
+	node, err := s.Inventory.Node(ctx, strings.ToLower(name))
 	if err != nil {
 		return node, lifecycle.Wrap(err, name)
 	}
