@@ -2,6 +2,7 @@ package kube
 
 import (
 	"fmt"
+	"regexp"
 	"slices"
 	"time"
 
@@ -100,8 +101,11 @@ func (p Policy) gracePeriodOverride() *time.Duration {
 	return &d
 }
 
-// Check returns an Invalid error if the policy has an unknown action, the action Delete without a
-// Reason, an invalid or empty selector, or a grace period below one second.
+var namespacePattern = regexp.MustCompile(`^` + dnsLabel + `$`)
+
+// Check returns an Invalid error if the policy has a name that no namespace can have, an unknown
+// action, the action Delete without a Reason, an invalid or empty selector, or a grace period below
+// one second.
 func (p Policy) Check() error {
 	if p.GracePeriod != nil && time.Duration(*p.GracePeriod) < time.Second {
 		return lifecycle.Invalid.Errorf(
@@ -121,6 +125,10 @@ func (p Policy) Check() error {
 		return lifecycle.Wrap(err, "")
 	}
 	for _, ns := range sortedKeys(p.Namespaces) {
+		if len(ns) > 63 || !namespacePattern.MatchString(ns) {
+			return lifecycle.Invalid.Errorf(
+				"%.100q is not a namespace name: use up to 63 lowercase letters, digits and hyphens", ns)
+		}
 		if err := p.Namespaces[ns].validate("the rule for namespace " + ns); err != nil {
 			return lifecycle.Wrap(err, "")
 		}

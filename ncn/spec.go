@@ -22,7 +22,8 @@ import (
 // [Kind]) and encoded as JSON. Setting a field that Op does not use is Invalid.
 type Spec struct {
 	Op Op `json:"op"`
-	// Hosts are node names or aliases. An empty list is Invalid, and never means all nodes.
+	// Hosts are node names or aliases, in any case. An empty list is Invalid, and never means all
+	// nodes.
 	Hosts []string `json:"hosts"`
 	// Role is the role that every node must have. Operations that erase require it: see [AnyRole].
 	Role lifecycle.Role `json:"role,omitempty"`
@@ -149,7 +150,7 @@ func (s Spec) checkValues() error {
 	case s.Drain != nil && s.Drain.Timeout < 0:
 		return lifecycle.Invalid.Errorf("drain.timeout is %v; it must be positive", s.Drain.Timeout)
 	}
-	return cmp.Or(s.Drain.policyOrDefault().Check(), checkBackupPaths(s.Paths))
+	return cmp.Or(s.Drain.policyAsGiven().Check(), checkBackupPaths(s.Paths))
 }
 
 func checkBackupPaths(paths []string) error {
@@ -300,8 +301,36 @@ type DrainArgs struct {
 	Timeout lifecycle.Duration `json:"timeout,omitempty"`
 }
 
-// policyOrDefault returns the policy with its defaults. d may be nil.
-func (d *DrainArgs) policyOrDefault() kube.Policy {
+// policyOrDefault returns the policy that a drain uses. d may be nil.
+func (d *DrainArgs) policyOrDefault() kube.Policy { return d.withValidNamespaces().policyAsGiven() }
+
+// withValidNamespaces lets a stored job resume although it has a rule for a name such as " Batch",
+// which a new request may not have. A rule that spares pods is applied to the namespace that was
+// meant, and any other is dropped. d may be nil.
+func (d *DrainArgs) withValidNamespaces() *DrainArgs {
+	if d == nil || len(d.Namespaces) == 0 {
+		return d
+	}
+	isValid := func(namespace string) bool {
+		return kube.Policy{Namespaces: map[string]kube.Rule{namespace: {}}}.Check() == nil
+	}
+
+	valid := *d
+	valid.Namespaces = map[string]kube.Rule{}
+	for name, rule := range d.Namespaces {
+		for meant := range strings.FieldsSeq(strings.ToLower(name)) {
+			_, hasOwnRule := d.Namespaces[meant]
+			spares := rule.Action == kube.Skip && !hasOwnRule
+			if isValid(meant) && (meant == name || spares) {
+				valid.Namespaces[meant] = rule
+			}
+		}
+	}
+	return &valid
+}
+
+// policyAsGiven returns the policy with its defaults, for validation. d may be nil.
+func (d *DrainArgs) policyAsGiven() kube.Policy {
 	if d == nil {
 		return kube.Policy{EmptyDir: true}
 	}

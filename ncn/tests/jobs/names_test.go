@@ -1,0 +1,147 @@
+package jobs_test
+
+import (
+	"context"
+	"slices"
+	"testing"
+	"testing/synctest"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/memkube"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// newClusterWithBatchPod returns a cluster whose worker1 runs a pod in the namespace batch, and a
+// function that reports whether the pod is still there.
+func newClusterWithBatchPod(t *testing.T) (cluster *fakes.Cluster, hasPod func() bool) {
+	cluster = fakes.NewCluster(t, fakes.Layout{Kubeadm: true, Masters: 1, Workers: 3})
+	cluster.Kubernetes().AddWorkload(memkube.Workload{
+		Kind: "Deployment", Namespace: "batch", Name: "render", Replicas: 1, On: []string{"worker1"},
+	})
+	return cluster, func() bool {
+		return slices.ContainsFunc(cluster.Kubernetes().Pods(), func(p kube.Pod) bool {
+			return p.Namespace == "batch" && p.Node == "worker1"
+		})
+	}
+}
+
+func TestSkippedNamespaceAfterABlankIsNotEvicted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster, hasPod := newClusterWithBatchPod(t)
+		host := cluster.Site().Host("worker1")
+		spec := ncn.Spec{Drain: &ncn.DrainArgs{Namespaces: map[string]kube.Rule{" batch": {Action: kube.Skip}}}}
+
+		_, predictErr := ncn.PredictDrain(t.Context(), host, spec)
+		err := ncn.Drain(t.Context(), host, spec)
+
+		require.ErrorIs(t, predictErr, lifecycle.Invalid)
+		require.ErrorIs(t, err, lifecycle.Invalid)
+		require.True(t, hasPod())
+	})
+}
+
+func TestStoredJobWithAMisspelledNamespaceResumes(t *testing.T) {
+	skip := kube.Rule{Action: kube.Skip}
+	tests := map[string]struct {
+		rules map[string]kube.Rule
+		stays bool
+	}{
+		"a space":            {map[string]kube.Rule{"monitoring": skip, " batch": skip}, true},
+		"capitals":           {map[string]kube.Rule{"Batch": skip}, true},
+		"two names in one":   {map[string]kube.Rule{"monitoring batch": skip}, true},
+		"a pattern":          {map[string]kube.Rule{"b*": skip, "": skip}, false},
+		"an exact rule wins": {map[string]kube.Rule{"Batch": skip, "batch": {Unmanaged: true}}, false},
+	}
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				cluster, hasPod := newClusterWithBatchPod(t)
+				site := cluster.Site()
+				spec := ncn.Spec{Op: ncn.OpDrain, Hosts: []string{"worker1"}}
+				drain := &ncn.DrainArgs{Namespaces: tt.rules}
+				interruptJobWithUncheckedDrain(t, site, "old", spec, drain)
+				jobs := job.New(site.Journal, ncn.Kind(site))
+				spec.Drain, spec.Waive = drain, ncn.Waivers{"ceph-health": "a change of the job"}
+
+				require.NoError(t, jobs.Update(t.Context(), "old", spec))
+				require.NoError(t, jobs.Execute(t.Context(), "old"))
+
+				require.Equal(t, tt.stays, hasPod())
+			})
+		})
+	}
+}
+
+// interruptJobWithUncheckedDrain leaves an open job, as a release that did not check the names of
+// namespaces could.
+func interruptJobWithUncheckedDrain(t *testing.T, site *ncn.Site, id string, spec ncn.Spec, drain *ncn.DrainArgs) {
+	def := ncn.Definition(site)
+	resolve := def.Resolve
+	def.Resolve = func(ctx context.Context, spec *ncn.Spec) (ncn.JobFacts, error) {
+		facts, err := resolve(ctx, spec)
+		spec.Drain = drain
+		return facts, err
+	}
+
+	ctx, interrupt := context.WithCancel(t.Context())
+	defer interrupt()
+	err := job.New(site.Journal, job.Define(def)).With(lifecycle.WithObserver(func(e lifecycle.Event) {
+		if e.Type == lifecycle.EventResult && e.Node == "worker1" {
+			interrupt()
+		}
+	})).Run(ctx, spec, job.WithID(id))
+	require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err), err)
+}
+
+func TestSpecTakesHostsInAnyCase(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		site := fakes.NewCluster(t, fakes.Layout{Kubeadm: true, Masters: 1, Workers: 3}).Site()
+		consent := ncn.Consent{Waive: ncn.Waivers{"ceph-health": "no Ceph"}}
+		spec := ncn.Spec{Op: ncn.OpDrain, Hosts: []string{"WORKER1"}}
+		spec.Consent = map[string]ncn.Consent{"Worker1": consent}
+
+		p, err := job.New(site.Journal, ncn.Kind(site)).Preview(t.Context(), spec)
+
+		require.NoError(t, err)
+		want := ncn.Spec{Op: ncn.OpDrain, Hosts: []string{"worker1"}}
+		want.Consent = map[string]ncn.Consent{"worker1": consent}
+		require.Equal(t, want, p.Spec)
+		require.NoError(t, ncn.Drain(t.Context(), site.Host("Worker2")))
+	})
+}
+
+func TestPolicyNamesOnlyGroupsThatExist(t *testing.T) {
+	tests := map[string]struct {
+		policy rollout.Policy
+		kind   lifecycle.Kind
+	}{
+		"the job's cabinet":     {policy: rollout.Policy{MaxByGroup: map[string]int{"x3000": 1}}},
+		"a zone of other nodes": {policy: rollout.Policy{After: map[string][]string{"x3000": {"east"}}}},
+		"capitals":              {rollout.Policy{MaxByGroup: map[string]int{"X3000": 1}}, lifecycle.Invalid},
+		"no name":               {rollout.Policy{MaxByGroup: map[string]int{"": 1}}, lifecycle.Invalid},
+		"unknown later group":   {rollout.Policy{After: map[string][]string{"west": {"east"}}}, lifecycle.Invalid},
+		"unknown earlier group": {rollout.Policy{After: map[string][]string{"east": {"west"}}}, lifecycle.Invalid},
+	}
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				cluster := fakes.NewCluster(t, fakes.Layout{Masters: 3, Workers: 3})
+				cluster.Kubernetes().ChangeNode("ncn-w002", func(n *kube.Node) {
+					n.Labels = map[string]string{"topology.kubernetes.io/zone": "east"}
+				})
+				site := cluster.Site()
+				spec := ncn.Spec{Op: ncn.OpDrain, Hosts: []string{"ncn-w001"}, Policy: tt.policy}
+
+				_, err := job.New(site.Journal, ncn.Kind(site)).Submit(t.Context(), spec)
+
+				require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
+			})
+		})
+	}
+}
