@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/ncnkit/lifecycle"
 )
@@ -20,8 +21,8 @@ func recordHosts(text []byte, lists []string) ([]byte, error) {
 	var nodes []byte
 	for _, h := range hosts {
 		addr := ""
-		if h.port != "" {
-			addr = fmt.Sprintf(", addr: %q", h.name+":"+h.port)
+		if h.addr != h.name {
+			addr = fmt.Sprintf(", addr: %q", h.addr)
 		}
 		// Without quotes, YAML would read a name such as "no" or "010" as another type.
 		nodes = fmt.Appendf(nodes, "  %q: {role: %s%s}\n", h.name, lifecycle.Standalone, addr)
@@ -39,7 +40,11 @@ func recordHosts(text []byte, lists []string) ([]byte, error) {
 }
 
 // sshHost is a parsed [USER@]HOST[:PORT].
-type sshHost struct{ user, name, port string }
+type sshHost struct {
+	user string
+	name string // a valid node name: web-1 for the alias Web_1
+	addr string // HOST[:PORT] as given, because ssh's aliases are case-sensitive
+}
 
 var (
 	ipv6Pattern    = regexp.MustCompile(`:[[:xdigit:]]*:`)
@@ -79,14 +84,18 @@ func parseSSHHosts(lists []string) (hosts []sshHost, err error) {
 }
 
 func parseSSHHost(word string) (sshHost, error) {
-	match := sshHostPattern.FindStringSubmatch(word)
-	if match == nil || lifecycle.CheckName(match[2]) != nil {
+	var user, host, port string
+	if match := sshHostPattern.FindStringSubmatch(word); match != nil {
+		user, host, port = match[1], match[2], match[3]
+	}
+	name := strings.ToLower(strings.ReplaceAll(host, "_", "-"))
+	if lifecycle.CheckName(name) != nil {
 		return sshHost{}, lifecycle.Invalid.Errorf("%q is not a valid host: use [USER@]HOST[:PORT], "+
-			"where HOST is a lowercase DNS name or an IPv4 address", word)
+			"where HOST is a DNS name, an SSH alias or an IPv4 address", word)
 	}
 
-	h := sshHost{user: match[1], name: match[2], port: match[3]}
-	if _, err := strconv.ParseUint(h.port, 10, 16); h.port != "" && err != nil {
+	h := sshHost{user: user, name: name, addr: strings.TrimPrefix(word, user+"@")}
+	if _, err := strconv.ParseUint(port, 10, 16); port != "" && err != nil {
 		return sshHost{}, lifecycle.Invalid.Errorf("%q has an invalid port: use a number from 1 to 65535", word)
 	}
 	return h, nil

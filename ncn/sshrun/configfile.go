@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/ncnkit/lifecycle/internal/process"
 )
@@ -44,6 +45,9 @@ func (r *Runner) applyConfigFile(ctx context.Context, p *peer, addressHasPort bo
 		s["hostname"] = []string{p.host}
 	}
 	p.settings, p.host, p.port = s, s.get("hostname"), s.get("port")
+	if seconds, _ := strconv.Atoi(s.get("connecttimeout")); !r.hasOwnTimeout { // "none" if it is not set
+		p.connectTimeout = time.Duration(seconds) * time.Second
+	}
 	return nil
 }
 
@@ -54,15 +58,27 @@ func (r *Runner) lookUpPeer(ctx context.Context, p peer) (hostSettings, error) {
 	if err != nil {
 		return nil, err
 	}
-	if p.host == p.name || byName.get("hostname") != p.name {
+	if p.host == p.name {
 		return byName, nil
 	}
+	// A node called web-1 stands for the alias web_1, even if the file has another host web-1.
+	if strings.EqualFold(strings.ReplaceAll(p.host, "_", "-"), p.name) {
+		byAlias, err := r.lookUpHost(ctx, p.host, p.port)
+		if err != nil || !strings.EqualFold(byAlias.get("hostname"), p.host) {
+			return byAlias, err
+		}
+	}
+	hostName := r.defaultHostName(ctx, p.name)
+	if byName.get("hostname") != hostName {
+		return byName, nil
+	}
+
 	common, err := r.lookUpHost(ctx, unknownHost, p.port)
 	if err != nil {
 		return nil, err
 	}
 	hasOwnProxy := byName["proxycommand"] != nil && byName.get("proxycommand") != common.get("proxycommand")
-	if hasOwnProxy || r.hasHostName(ctx, p.name) {
+	if hasOwnProxy || r.explicitHostName(ctx, p.name) == hostName {
 		return byName, nil
 	}
 
@@ -78,12 +94,23 @@ func (r *Runner) lookUpPeer(ctx context.Context, p peer) (hostSettings, error) {
 	return merged, nil
 }
 
-// hasHostName detects "HostName %h". It appends a fallback, because ssh's default is also the name.
-func (r *Runner) hasHostName(ctx context.Context, name string) bool {
+// defaultHostName returns the HostName that ssh prints for a name that has none. ssh reads a number
+// as an IPv4 address, and prints 0.0.0.101 for 101.
+func (r *Runner) defaultHostName(ctx context.Context, name string) string {
+	if name[0] < '0' || name[0] > '9' {
+		return name
+	}
+	s, _ := r.askSSH(ctx, "", "-F", os.DevNull, "--", name) // lookUpHost reports a broken ssh
+	return cmp.Or(s.get("hostname"), name)
+}
+
+// explicitHostName returns the HostName that the file sets, or unknownHost. It detects "HostName
+// %h", which otherwise looks like ssh's default.
+func (r *Runner) explicitHostName(ctx context.Context, name string) string {
 	file, _ := filepath.Abs(r.cfg.ConfigFile)
 	config := fmt.Sprintf("Include %q\nHostName %s\n", file, unknownHost)
 	s, _ := r.askSSH(ctx, config, "-F", "/dev/stdin", "--", name) // lookUpHost reports a broken file
-	return s.get("hostname") == name
+	return s.get("hostname")
 }
 
 // lookUpHost returns the settings for one name or address. It passes ssh the Config fields that

@@ -48,6 +48,7 @@ func (r *Runner) jumpHostFor(route string) *jumpHost {
 
 	j := &jumpHost{Runner: New(cfg), node: lifecycle.Node{Name: "jump", Addr: cmp.Or(address, spec, route)}}
 	j.jumpDepth = r.jumpDepth + 1
+	j.hasOwnTimeout = r.hasOwnTimeout
 	if r.cfg.ProxyJump != "" { // in OpenSSH, a node's user does not apply to a config file's jump host
 		j.jumpUser = cmp.Or(r.cfg.User, r.jumpUser)
 	}

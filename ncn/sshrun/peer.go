@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"golang.org/x/crypto/ssh/knownhosts"
 
@@ -22,7 +23,8 @@ type peer struct {
 	host string
 	port string
 
-	settings hostSettings // from Config.ConfigFile
+	settings       hostSettings  // from Config.ConfigFile
+	connectTimeout time.Duration // its ConnectTimeout, or 0 if Config.Timeout applies
 }
 
 // hostNamePattern matches host names, ssh's aliases and IPv6 zones. None has a shell metacharacter.

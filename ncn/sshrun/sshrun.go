@@ -71,7 +71,8 @@ type Config struct {
 	// Port is used for nodes whose address has no port. Default: 22.
 	Port int
 	// Timeout applies separately to looking up Credentials, to each `ssh -G`, to connecting, and to
-	// opening a session. Default: 10 s.
+	// opening a session. Default: 10 s, except that a ConnectTimeout in ConfigFile limits the wait
+	// for the node's host key.
 	Timeout time.Duration
 	// MaxSessions is the maximum number of concurrent commands on one connection. OpenSSH allows 10
 	// (MaxSessions). If the server allows fewer, further connections are opened, each after about a
@@ -98,6 +99,8 @@ type Runner struct {
 	jumpDepth int    // number of Runners that connect through this one
 	jumpUser  string // a jump host's user, unless ProxyJump or the config file sets one
 
+	hasOwnTimeout bool // Config.Timeout was set, and overrides ConnectTimeout
+
 	base context.Context    // canceled by Close
 	stop context.CancelFunc // cancels base
 
@@ -115,6 +118,7 @@ var _ lifecycle.Runner = (*Runner)(nil)
 // use.
 func New(cfg Config) *Runner {
 	cfg.Credential = cmp.Or(cfg.Credential, "ssh")
+	hasOwnTimeout := cfg.Timeout != 0
 	cfg.Timeout = cmp.Or(cfg.Timeout, 10*time.Second)
 	if cfg.MaxSessions <= 0 {
 		cfg.MaxSessions = 4
@@ -135,6 +139,7 @@ func New(cfg Config) *Runner {
 		jumps:   map[string]*jumpHost{},
 		answers: map[string]hostSettings{},
 	}
+	r.hasOwnTimeout = hasOwnTimeout
 	r.base, r.stop = context.WithCancel(context.Background())
 	return r
 }
