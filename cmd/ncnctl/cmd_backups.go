@@ -15,7 +15,7 @@ import (
 
 // backupsCmd also works for nodes that are no longer in the inventory.
 type backupsCmd struct {
-	Host   string `arg:"" name:"node" help:"Name of the node, or NODE.rescue for its rescue copies."`
+	Host   string `arg:"" name:"node" type:"lowercase" help:"Name of the node, or NODE.rescue for its rescue copies."`
 	From   string `placeholder:"BACKUP" help:"Backup to use. Default: all, or the default backup with --unpack."`
 	Verify bool   `xor:"action" help:"Read each backup and verify its checksums."`
 	Unpack string `xor:"action" type:"path" placeholder:"DIR" help:"Extract a backup into this empty directory."`

@@ -265,7 +265,7 @@ func (c *bootServeCmd) listenAndAnnounceURL(ctx context.Context, a *app) (net.Li
 
 type bootLintCmd struct {
 	bootContent
-	Node string `arg:"" optional:"" help:"Show what this node would get, and why. Default: check all nodes."`
+	Node string `arg:"" optional:"" type:"lowercase" help:"Show what this node would get, and why. Default: check all nodes."`
 	Body string `help:"With a node: print only the file that is served under this path." placeholder:"PATH"`
 }
 

@@ -78,7 +78,7 @@ func (c *continueCmd) Run(ctx context.Context, a *app, jobs *job.Service) error 
 		}
 		if len(c.Hosts) > 0 {
 			unhold := func(h string) error { return jobs.Unhold(ctx, id, h) }
-			return id, a.sendRequestPerHost(id, c.prependHost(host), unhold)
+			return id, a.sendRequestPerHost(ctx, jobs, id, c.prependHost(host), unhold)
 		}
 
 		if err := jobs.Continue(ctx, id); err != nil {

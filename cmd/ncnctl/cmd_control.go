@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
@@ -30,7 +31,7 @@ func (j jobArg) locateJob(ctx context.Context, a *app, jobs *job.Service) (id, h
 	if err != nil {
 		return "", "", errorWithAdvice(err, a.formatNcnctlCommand("jobs"))
 	}
-	if host == j.Job {
+	if strings.EqualFold(host, j.Job) {
 		id = cmp.Or(a.findJobWithLock(ctx, jobs, host, id), id)
 	}
 	return id, host, nil
@@ -98,15 +99,30 @@ func (h hostArgs) prependHost(host string) []string {
 	return append([]string{host}, h.Hosts...)
 }
 
+// spellAsInJob returns the name of the job's host that name means, in any case, or else name.
+// Lowercasing would not do, because the names of Slurm's nodes may have capitals.
+func spellAsInJob(s job.Status, name string) string {
+	hosts := jobHostNames(s)
+	i := slices.IndexFunc(hosts, func(host string) bool { return strings.EqualFold(host, name) })
+	if i < 0 || slices.Contains(hosts, name) {
+		return name
+	}
+	return hosts[i]
+}
+
 // sendRequestPerHost sends one request for each host, and continues if one is rejected.
-func (a *app) sendRequestPerHost(id string, lists []string, send func(host string) error) error {
+func (a *app) sendRequestPerHost(
+	ctx context.Context, jobs *job.Service, id string, lists []string, send func(host string) error,
+) error {
 	hosts, err := lifecycle.ExpandHosts(lists...)
 	if err != nil {
 		return err
 	}
 
+	status, _ := jobs.Get(ctx, id) // send reports an unreadable job
 	var refusals []error
 	for _, host := range hosts {
+		host = spellAsInJob(status, host)
 		if err := send(host); err != nil {
 			refusals = append(refusals, lifecycle.Wrap(err, host))
 			continue
@@ -153,7 +169,7 @@ func (c *pauseCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 		return err
 	}
 	if len(c.Hosts) > 0 {
-		return a.sendRequestPerHost(id, c.prependHost(host), func(h string) error {
+		return a.sendRequestPerHost(ctx, jobs, id, c.prependHost(host), func(h string) error {
 			return jobs.Hold(ctx, id, h, c.Reason)
 		})
 	}
@@ -191,7 +207,7 @@ func (c *skipCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 	}
 
 	skip := func(h string) error { return jobs.Skip(ctx, id, h, c.Reason) }
-	if err := a.sendRequestPerHost(id, hosts, skip); err != nil {
+	if err := a.sendRequestPerHost(ctx, jobs, id, hosts, skip); err != nil {
 		return err
 	}
 

@@ -48,6 +48,9 @@ func (*crusCmd) Help() string {
 
 // Validate requires exactly one way of selecting nodes. Package kong calls it.
 func (c *crusCmd) Validate() error {
+	if slices.Contains(c.Hosts, "") {
+		return errors.New("a node name must not be empty")
+	}
 	selections := []string{strings.Join(c.Hosts, ","), c.Partition, c.StartingLabel}
 	switch len(slices.DeleteFunc(selections, func(s string) bool { return s == "" })) {
 	case 0:

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -22,6 +23,13 @@ type jobsCmd struct {
 // Run lists the jobs. If a job cannot be read, Run lists the others and then returns an error.
 func (c *jobsCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 	list, listErr := c.listJobs(ctx, jobs)
+	if lower := strings.ToLower(c.Node); len(list) == 0 && lower != c.Node { // only Slurm's names have capitals
+		c.Node = lower
+		list, listErr = c.listJobs(ctx, jobs)
+	}
+	if len(list) == 0 && listErr == nil {
+		listErr = c.checkKindExists(ctx, jobs)
+	}
 	if len(list) == 0 && listErr != nil {
 		return listErr
 	}
@@ -75,6 +83,19 @@ func summarizeJobNodes(j job.Status) string {
 		return joinNonEmpty(" ", text, "("+formatHostStateCounts(j)+")")
 	}
 	return text
+}
+
+// checkKindExists rejects a mistyped --kind. The journal may have kinds that other programs define.
+func (c *jobsCmd) checkKindExists(ctx context.Context, jobs *job.Service) error {
+	isBuiltIn := slices.Contains([]string{"", "ncn", "crus", "maintenance"}, c.Kind)
+	if isBuiltIn || slices.Contains(ncn.Ops(), ncn.Op(c.Kind)) {
+		return nil
+	}
+	found, err := jobs.List(ctx, job.Filter{Kind: c.Kind, Limit: 1})
+	if err != nil || len(found) > 0 {
+		return err
+	}
+	return lifecycle.Invalid.Errorf("unknown --kind %q; use ncn, crus, maintenance or one of %v", c.Kind, ncn.Ops())
 }
 
 func (c *jobsCmd) listJobs(ctx context.Context, jobs *job.Service) ([]job.Status, error) {

@@ -90,6 +90,7 @@ func (c *logsCmd) readEntries(
 		return status, nil, err
 	}
 
+	host = spellAsInJob(status, host)
 	entries := []logEntry{}
 	for _, h := range status.Hosts {
 		isSelected := host == "" || h.Name == host

@@ -14,7 +14,7 @@ import (
 )
 
 type moveCmd struct {
-	Node string `arg:"" help:"Node to run ncnctl on from now on."`
+	Node string `arg:"" type:"lowercase" help:"Node to run ncnctl on from now on."`
 	Dir  string `placeholder:"PATH" help:"New directory on that node. Default: /var/lib/ncnctl/CLUSTER."`
 }
 

@@ -257,7 +257,7 @@ func (*rebootCmd) Help() string {
 		"booting it reinstalls it.\n\n" + formatExamples(
 		"reboot 'ncn-w[001-003]'",
 		"reboot -l pool=gpu --if reboot-required --soak 10m",
-		"reboot --all --role worker --window 'Sat 01:00-05:00' --detach",
+		"reboot --all --role worker --window 'Sat 01:00-05:00 UTC' --detach",
 	) + stopHelp
 }
 

@@ -92,10 +92,13 @@ func (c *unattendedCmd) preview(ctx context.Context, a *app) error {
 	}
 
 	p, err := timer.Preview(ctx)
-	switch {
-	case err != nil:
+	if err != nil {
 		return a.timerErrorWithAdvice(ctx, ncn.TimerResult{}, err)
-	case len(p.Job.Hosts) == 0:
+	}
+	for _, w := range timer.Spec.Policy.Windows { // the job itself has only a deadline
+		a.stderr.printField("Window", formatWindow(w))
+	}
+	if len(p.Job.Hosts) == 0 {
 		return a.printInOutputFormat(p, func() { a.stdout.printf("%s", describeNoWork(c.Op)) })
 	}
 	const isDryRun = true

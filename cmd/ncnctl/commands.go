@@ -162,6 +162,11 @@ func newParser(grammar *commands, opts ...kong.Option) (*kong.Kong, error) {
 		kong.Help(printHelp),
 		kong.PostBuild(removeZoneFlagsOfUpgrade),
 		kong.NamedMapper("role", kong.MapperFunc(decodeRole)),
+		kong.NamedMapper("lowercase", kong.MapperFunc(decodeLowercase)),
+		kong.KindMapper(reflect.Slice, kong.MapperFunc(decodeList)),
+		kong.KindMapper(reflect.Map, kong.MapperFunc(decodeMap)),
+		kong.KindMapper(reflect.Int, kong.MapperFunc(decodeDecimal)),
+		kong.KindMapper(reflect.Int64, kong.MapperFunc(decodeDecimal)),
 		kong.Vars{
 			"steps":    strings.Join(stepSubcommandNames(), ","),
 			"roles":    ",master,control-plane,worker,storage,standalone",
@@ -174,9 +179,10 @@ func newParser(grammar *commands, opts ...kong.Option) (*kong.Kong, error) {
 // checkNoEmptySelection rejects the empty value of an unset shell variable where it would select
 // another site or more nodes, or name nothing.
 func checkNoEmptySelection(parsed *kong.Context) error {
+	selectors := []string{"site", "role", "node", "kind", "name", "from", "configuration", "storage-configuration"}
 	for _, element := range parsed.Path {
 		value := element.Positional
-		if f := element.Flag; f != nil && slices.Contains([]string{"site", "role", "node"}, f.Name) {
+		if f := element.Flag; f != nil && slices.Contains(selectors, f.Name) {
 			value = f.Value
 		}
 		if value != nil && value.Target.Kind() == reflect.String && value.Target.String() == "" {

@@ -10,6 +10,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/advice"
 	"github.com/ncnkit/lifecycle/internal/printable"
+	"github.com/ncnkit/lifecycle/ncn"
 )
 
 // confirmFlag is embedded by the commands that prompt for confirmation.
@@ -24,6 +25,20 @@ func (a *app) confirmRequest(ctx context.Context, flag confirmFlag, r jobReview)
 		return nil
 	}
 	return a.askConfirmation(ctx, flag, a.describeRequest(r), r.affectedNodes())
+}
+
+// checkOptionalConfirmation compares --confirm with the nodes of a request that has no prompt, such
+// as a backup, so that the flag protects a script from the wrong site there too.
+func (a *app) checkOptionalConfirmation(ctx context.Context, flag confirmFlag, r jobReview) error {
+	spec, isForNodes := r.Spec.(ncn.Spec)
+	if len(flag.Confirm) == 0 || !isForNodes || a.isConfirmation(flag.Confirm, spec.Hosts) {
+		return nil
+	}
+	var hosts []string
+	for _, host := range spec.Hosts {
+		hosts = append(hosts, inventoryName(ctx, a.site.NCN, host))
+	}
+	return a.askConfirmation(ctx, flag, "", hosts)
 }
 
 // askConfirmation returns an error unless the user confirms with all node names or with
@@ -70,7 +85,8 @@ func (a *app) promptForConfirmation(ctx context.Context, request string, hosts [
 
 func (a *app) isConfirmation(answers, hosts []string) bool {
 	named, _ := lifecycle.ExpandHosts(answers...) // a malformed list names no host
-	return slices.Equal(answers, []string{a.formatClusterAndCount(hosts)}) || sameNames(named, hosts)
+	isCount := slices.Equal(answers, []string{a.formatClusterAndCount(hosts)})
+	return isCount || sameNames(toLowercase(named), toLowercase(hosts))
 }
 
 func (a *app) formatClusterAndCount(hosts []string) string {

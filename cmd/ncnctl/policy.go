@@ -9,6 +9,7 @@ import (
 	"github.com/alecthomas/kong"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/timewindow"
 	"github.com/ncnkit/lifecycle/job/rollout"
 )
 
@@ -22,7 +23,7 @@ type policyFlags struct {
 	MaxPerZone     int                  `placeholder:"N" help:"Nodes to work on at once per zone or cabinet."`
 	ZoneByZone     bool                 `help:"Finish one zone or cabinet before the next begins."`
 	FailureBudget  rollout.IntOrPercent `placeholder:"N|N%" help:"Failed nodes to tolerate before halting. Default: 0."`
-	Window         []windowFlag         `sep:"none" help:"When nodes may start: 'Mon-Fri 22:00-05:00 Europe/Zurich'."`
+	Window         []windowFlag         `sep:"none" help:"When nodes may start: 'Mon-Fri 22:00-05:00 Europe/Zurich'. Default zone: UTC."`
 	NotBefore      timeFlag             `placeholder:"TIME" help:"Earliest start, such as 2030-01-31T18:00:00Z."`
 	NotAfter       timeFlag             `placeholder:"TIME" help:"Do not start any more nodes after this time."`
 }
@@ -56,84 +57,27 @@ func (f policyFlags) toPolicy() rollout.Policy {
 	return p
 }
 
-// timeFlag is the value of a flag that takes an RFC 3339 time.
+// timeFlag is the value of a flag that takes a date and a time.
 type timeFlag struct{ value time.Time }
 
-// UnmarshalText reads a time. The error has an example in place of Go's time layout.
+// UnmarshalText reads a time.
 func (t *timeFlag) UnmarshalText(text []byte) (err error) {
-	t.value, err = time.Parse(time.RFC3339, string(text))
-	if err != nil {
-		return fmt.Errorf("%q is not a valid time: want one such as 2030-01-31T18:00:00Z", text)
-	}
-	return nil
+	t.value, err = timewindow.ParseTime(string(text))
+	return err
 }
 
 // windowFlag is a [rollout.Window] as people type it: "Mon-Fri,Sun 22:00-05:00 Europe/Zurich".
 type windowFlag struct{ rollout.Window }
 
-var weekdayNames = []string{"Sun", "Mon", "Tue", "Wed", "Thu", "Fri", "Sat"}
-
 // UnmarshalText reads a window. The library checks the times and the zone.
 func (w *windowFlag) UnmarshalText(text []byte) error {
-	fail := fmt.Errorf("%q is not a valid window: want one such as Mon-Fri 22:00-05:00 Europe/Zurich", text)
-	fields := strings.Fields(string(text))
-
-	var got rollout.Window
-	if len(fields) > 1 && !strings.Contains(fields[0], ":") {
-		days, ok := parseWeekdays(fields[0])
-		if !ok {
-			return fail
-		}
-		got.Days = days
-		fields = fields[1:]
-	}
-
-	if len(fields) == 0 || len(fields) > 2 {
-		return fail
-	}
-	start, end, ok := strings.Cut(fields[0], "-")
-	if !ok {
-		return fail
-	}
-	got.Start, got.End = start, end
-	if len(fields) == 2 {
-		got.Location = fields[1]
-	}
-
-	w.Window = got
-	return nil
+	parsed, err := timewindow.Parse(string(text))
+	w.Window = rollout.Window(parsed)
+	return err
 }
 
-// parseWeekdays reads "Mon-Fri,Sun".
-func parseWeekdays(text string) ([]time.Weekday, bool) {
-	var list []time.Weekday
-	for part := range strings.SplitSeq(text, ",") {
-		first, last, isRange := strings.Cut(part, "-")
-		if !isRange {
-			last = first
-		}
-		from, to := slices.Index(weekdayNames, first), slices.Index(weekdayNames, last)
-		if from < 0 || to < 0 {
-			return nil, false
-		}
-		for d := from; ; d = (d + 1) % len(weekdayNames) {
-			list = append(list, time.Weekday(d))
-			if d == to {
-				break
-			}
-		}
-	}
-	return list, true
-}
-
-// formatWindow returns a window in the form that people type.
-func formatWindow(w rollout.Window) string {
-	var list []string
-	for _, d := range w.Days {
-		list = append(list, weekdayNames[d])
-	}
-	return strings.TrimSpace(fmt.Sprintf("%s %s-%s %s", strings.Join(list, ","), w.Start, w.End, w.Location))
-}
+// formatWindow returns a window in the form that people type, with its time zone.
+func formatWindow(w rollout.Window) string { return timewindow.Window(w).String() }
 
 // describePolicy says what a policy means for this number of hosts.
 func describePolicy(p rollout.Policy, hosts int, keepsGoing bool) string {

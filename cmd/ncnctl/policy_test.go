@@ -30,7 +30,7 @@ func TestWindow(t *testing.T) {
 
 	invalid := []string{
 		"", "tonight", "Mon", "Mo 22:00-05:00", "Mon- 22:00-05:00", "22:00", "22:00-05:00 UTC more",
-		"Mon Tue 22:00-05:00",
+		", 22:00-05:00", "Monx 22:00-05:00",
 	}
 	for _, text := range invalid {
 		t.Run("rejects "+text, func(t *testing.T) {
@@ -55,7 +55,7 @@ func FuzzWindow(f *testing.F) {
 		}
 
 		require.NoError(t, again.UnmarshalText([]byte(formatWindow(w.Window))))
-		require.Equal(t, w, again)
+		require.Equal(t, formatWindow(w.Window), formatWindow(again.Window))
 	})
 }
 

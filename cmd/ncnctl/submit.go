@@ -72,6 +72,10 @@ func (a *app) runRequest(ctx context.Context, flags jobFlags, review func(*job.S
 		if err := a.confirmRequest(ctx, flags.confirmFlag, r); err != nil {
 			return err
 		}
+	default:
+		if err := a.checkOptionalConfirmation(ctx, flags.confirmFlag, r); err != nil {
+			return err
+		}
 	}
 
 	submit := func() (string, error) {

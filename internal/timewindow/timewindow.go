@@ -1,7 +1,10 @@
-// Package timewindow computes when daily maintenance windows open and close in their time zones.
+// Package timewindow reads daily maintenance windows, and computes when they open and close in
+// their time zones.
 package timewindow
 
 import (
+	"cmp"
+	"strings"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
@@ -20,8 +23,18 @@ type parsedWindow struct {
 	start, end int // minutes from midnight
 }
 
+const minutesPerDay = 24 * 60
+
+// zoneName returns the window's time zone, with the default filled in.
+func (w Window) zoneName() string {
+	if w.Location == "" || strings.EqualFold(w.Location, "UTC") {
+		return "UTC"
+	}
+	return w.Location
+}
+
 func (w Window) parseWindow() (parsedWindow, error) {
-	zone, err := time.LoadLocation(w.Location)
+	zone, err := time.LoadLocation(w.zoneName())
 	if err != nil || w.Location == "Local" {
 		const format = "%q is not a known time zone: expected an IANA name such as Europe/Zurich, " +
 			"and the zone data installed (or the program built with the package time/tzdata)"
@@ -44,11 +57,15 @@ func (w Window) parseWindow() (parsedWindow, error) {
 		return out, err
 	}
 	out.end, err = parseTimeOfDay(w.End)
+	out.end = cmp.Or(out.end, minutesPerDay) // or else 24:00-00:00 would never open
 	return out, err
 }
 
-// parseTimeOfDay returns the minutes from midnight of "22:00".
+// parseTimeOfDay returns the minutes from midnight of "22:00". "24:00" is the end of the day.
 func parseTimeOfDay(text string) (int, error) {
+	if text == "24:00" {
+		return minutesPerDay, nil
+	}
 	clock, err := time.Parse("15:04", text)
 	if err != nil {
 		return 0, lifecycle.Invalid.Errorf("invalid time of day %q: use HH:MM, such as 22:00", text)

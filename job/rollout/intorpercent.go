@@ -63,7 +63,7 @@ func ParseIntOrPercent(text string) (IntOrPercent, error) {
 
 	for part := range strings.SplitSeq(text, ",") {
 		field := &amount.Count
-		number, isShare := strings.CutSuffix(part, "%")
+		number, isShare := strings.CutSuffix(strings.TrimSpace(part), "%")
 		if isShare {
 			field = &amount.Percent
 		}

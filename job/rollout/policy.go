@@ -87,7 +87,7 @@ type Window struct {
 	Location string         `json:"location,omitempty"` // IANA time zone: "Europe/Zurich"; empty means UTC
 	Days     []time.Weekday `json:"days,omitempty"`     // days on which it opens (0 is Sunday); default: every day
 	Start    string         `json:"start"`              // "22:00"
-	End      string         `json:"end"`                // "05:00"; no host starts at End or later
+	End      string         `json:"end"`                // "05:00" or "24:00"; no host starts at End or later
 }
 
 // Check returns a [lifecycle.Invalid] error for an invalid policy. To check the windows, Check
