@@ -56,6 +56,7 @@ func TestStoredJobWithAMisspelledNamespaceResumes(t *testing.T) {
 		"capitals":           {map[string]kube.Rule{"Batch": skip}, true},
 		"two names in one":   {map[string]kube.Rule{"monitoring batch": skip}, true},
 		"a pattern":          {map[string]kube.Rule{"b*": skip, "": skip}, false},
+		"no deletion":        {map[string]kube.Rule{"Batch": {Action: kube.Delete}}, false}, // would need a reason
 		"an exact rule wins": {map[string]kube.Rule{"Batch": skip, "batch": {Unmanaged: true}}, false},
 	}
 	for name, tt := range tests {
@@ -63,24 +64,39 @@ func TestStoredJobWithAMisspelledNamespaceResumes(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				cluster, hasPod := newClusterWithBatchPod(t)
 				site := cluster.Site()
-				spec := ncn.Spec{Op: ncn.OpDrain, Hosts: []string{"worker1"}}
-				drain := &ncn.DrainArgs{Namespaces: tt.rules}
-				interruptJobWithUncheckedDrain(t, site, "old", spec, drain)
-				jobs := job.New(site.Journal, ncn.Kind(site))
-				spec.Drain, spec.Waive = drain, ncn.Waivers{"ceph-health": "a change of the job"}
+				interruptJobWithUncheckedDrain(t, site, &ncn.DrainArgs{Namespaces: tt.rules})
 
-				require.NoError(t, jobs.Update(t.Context(), "old", spec))
-				require.NoError(t, jobs.Execute(t.Context(), "old"))
+				err := job.New(site.Journal, ncn.Kind(site)).Execute(t.Context(), "old")
 
+				require.NoError(t, err)
 				require.Equal(t, tt.stays, hasPod())
 			})
 		})
 	}
 }
 
-// interruptJobWithUncheckedDrain leaves an open job, as a release that did not check the names of
-// namespaces could.
-func interruptJobWithUncheckedDrain(t *testing.T, site *ncn.Site, id string, spec ncn.Spec, drain *ncn.DrainArgs) {
+func TestStoredJobWithAMisspelledNamespaceTakesAWaiver(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster, hasPod := newClusterWithBatchPod(t)
+		site := cluster.Site()
+		drain := &ncn.DrainArgs{Namespaces: map[string]kube.Rule{" batch": {Action: kube.Skip}}}
+		spec := interruptJobWithUncheckedDrain(t, site, drain)
+		jobs := job.New(site.Journal, ncn.Kind(site))
+		require.NoError(t, jobs.Cancel(t.Context(), "old", "only an ended job can be changed"))
+		require.Error(t, jobs.Execute(t.Context(), "old"))
+		spec.Waive = ncn.Waivers{"ceph-health": "no Ceph"}
+
+		require.NoError(t, jobs.ContinueWith(t.Context(), "old", spec))
+		require.NoError(t, jobs.Execute(t.Context(), "old"))
+
+		require.True(t, hasPod())
+	})
+}
+
+// interruptJobWithUncheckedDrain leaves the job "old" open, as a release that did not check the
+// names of namespaces could. It returns the stored spec.
+func interruptJobWithUncheckedDrain(t *testing.T, site *ncn.Site, drain *ncn.DrainArgs) ncn.Spec {
+	spec := ncn.Spec{Op: ncn.OpDrain, Hosts: []string{"worker1"}}
 	def := ncn.Definition(site)
 	resolve := def.Resolve
 	def.Resolve = func(ctx context.Context, spec *ncn.Spec) (ncn.JobFacts, error) {
@@ -95,8 +111,10 @@ func interruptJobWithUncheckedDrain(t *testing.T, site *ncn.Site, id string, spe
 		if e.Type == lifecycle.EventResult && e.Node == "worker1" {
 			interrupt()
 		}
-	})).Run(ctx, spec, job.WithID(id))
+	})).Run(ctx, spec, job.WithID("old"))
 	require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err), err)
+	spec.Drain = drain
+	return spec
 }
 
 func TestSpecTakesHostsInAnyCase(t *testing.T) {
@@ -105,13 +123,18 @@ func TestSpecTakesHostsInAnyCase(t *testing.T) {
 		consent := ncn.Consent{Waive: ncn.Waivers{"ceph-health": "no Ceph"}}
 		spec := ncn.Spec{Op: ncn.OpDrain, Hosts: []string{"WORKER1"}}
 		spec.Consent = map[string]ncn.Consent{"Worker1": consent}
+		jobs := job.New(site.Journal, ncn.Kind(site))
 
-		p, err := job.New(site.Journal, ncn.Kind(site)).Preview(t.Context(), spec)
+		id, err := jobs.Submit(t.Context(), spec)
 
+		require.NoError(t, err)
+		status, err := jobs.Get(t.Context(), id)
+		require.NoError(t, err)
+		stored, err := job.SpecOf[ncn.Spec](status)
 		require.NoError(t, err)
 		want := ncn.Spec{Op: ncn.OpDrain, Hosts: []string{"worker1"}}
 		want.Consent = map[string]ncn.Consent{"worker1": consent}
-		require.Equal(t, want, p.Spec)
+		require.Equal(t, want, stored)
 		require.NoError(t, ncn.Drain(t.Context(), site.Host("Worker2")))
 	})
 }
