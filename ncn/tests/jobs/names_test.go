@@ -52,12 +52,14 @@ func TestStoredJobWithAMisspelledNamespaceResumes(t *testing.T) {
 		rules map[string]kube.Rule
 		stays bool
 	}{
-		"a space":            {map[string]kube.Rule{"monitoring": skip, " batch": skip}, true},
-		"capitals":           {map[string]kube.Rule{"Batch": skip}, true},
-		"two names in one":   {map[string]kube.Rule{"monitoring batch": skip}, true},
-		"a pattern":          {map[string]kube.Rule{"b*": skip, "": skip}, false},
-		"no deletion":        {map[string]kube.Rule{"Batch": {Action: kube.Delete}}, false}, // would need a reason
-		"an exact rule wins": {map[string]kube.Rule{"Batch": skip, "batch": {Unmanaged: true}}, false},
+		"a space":          {map[string]kube.Rule{"monitoring": skip, " batch": skip}, true},
+		"capitals":         {map[string]kube.Rule{"Batch": skip}, true},
+		"two names in one": {map[string]kube.Rule{"monitoring batch": skip}, true},
+		"a pattern":        {map[string]kube.Rule{"b*": skip, "": skip}, false},
+		"no deletion":      {map[string]kube.Rule{"Batch": {Action: kube.Delete}}, false}, // would need a reason
+		"an exact rule wins": { // several spellings, because a map has no order
+			map[string]kube.Rule{"Batch": skip, "BATCH": skip, " batch": skip, "batch ": skip, "batch": {}}, false,
+		},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
@@ -158,6 +160,7 @@ func TestPolicyNamesOnlyGroupsThatExist(t *testing.T) {
 				cluster.Kubernetes().ChangeNode("ncn-w002", func(n *kube.Node) {
 					n.Labels = map[string]string{"topology.kubernetes.io/zone": "east"}
 				})
+				cluster.Kubernetes().ChangeNode("ncn-w003", func(n *kube.Node) { n.Labels = nil })
 				site := cluster.Site()
 				spec := ncn.Spec{Op: ncn.OpDrain, Hosts: []string{"ncn-w001"}, Policy: tt.policy}
 
