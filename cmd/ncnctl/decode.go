@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"reflect"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -45,7 +46,7 @@ func decodeMap(ctx *kong.DecodeContext, target reflect.Value) error {
 		}
 		return []string{paddedKey.ReplaceAllString(text, "$1=")}
 	})
-	if err == nil && target.MapIndex(reflect.ValueOf("")).IsValid() {
+	if err == nil && slices.ContainsFunc(target.MapKeys(), reflect.Value.IsZero) {
 		return errors.New("the name before the equals sign must not be empty")
 	}
 	return err
