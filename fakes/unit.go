@@ -11,11 +11,13 @@ import (
 	"github.com/ncnkit/lifecycle/internal/fakemodel/stableid"
 )
 
-// Unit describes a systemd service or mount that keeps no data. By default, it is enabled and
-// healthy. Only the "services" check sees such a unit; for a database, use [Machine.AddService].
+// Unit describes a systemd service, timer or mount that keeps no data. By default, it is enabled
+// and healthy. Only the service checks see such a unit; for a database, use [Machine.AddService].
 type Unit struct {
 	// Exits makes a service "active (exited)" instead of running, like nftables.service.
 	Exits bool
+	// OneShot makes a service a boot script, which is inactive once it has succeeded.
+	OneShot bool
 	// Disabled keeps the next boot from starting the unit.
 	Disabled bool
 	// Fails makes every start fail.
@@ -44,6 +46,14 @@ func (m *Machine) SetUnit(name string, unit Unit) {
 	m.units[name] = &installedUnit{Unit: unit, generation: m.generation, startedAt: m.cluster.clock.Now()}
 }
 
+// RemoveUnit stops and deletes a unit from [Machine.SetUnit], as purging its package does.
+func (m *Machine) RemoveUnit(name string) {
+	m.cluster.mu.Lock()
+	defer m.cluster.mu.Unlock()
+	m.cluster.clock.RunDueTimers()
+	delete(m.units, name)
+}
+
 func (m *Machine) bootUnits() {
 	m.inhibitor = ""
 	for name, u := range m.units {
@@ -62,12 +72,13 @@ func (m *Machine) bootUnits() {
 type unitState struct {
 	subState   string
 	isDisabled bool
+	isOneShot  bool
 	restarts   int // by systemd, since the last boot or manual start
 	startedAt  time.Time
 }
 
 func (u *installedUnit) stateAt(name string, now time.Time) unitState {
-	state := unitState{subState: "running", isDisabled: u.Disabled, startedAt: u.startedAt}
+	state := unitState{subState: "running", isDisabled: u.Disabled, isOneShot: u.OneShot || u.Exits, startedAt: u.startedAt}
 	switch {
 	case u.startedAt.IsZero():
 		state.subState = "dead"
@@ -75,6 +86,10 @@ func (u *installedUnit) stateAt(name string, now time.Time) unitState {
 		state.subState = "failed"
 	case strings.HasSuffix(name, ".mount"):
 		state.subState = "mounted"
+	case strings.HasSuffix(name, ".timer"):
+		state.subState = "waiting"
+	case u.OneShot:
+		state.subState = "dead"
 	case u.Exits:
 		state.subState = "exited"
 	case u.CrashInterval > 0:
@@ -136,7 +151,21 @@ func (m *Machine) printServiceStates(given []string, w io.Writer) {
 		fmt.Fprintf(w, "\nLoadState=loaded\nSubState=%s\nUnitFileState=%s\n", state.subState, fileState)
 		fmt.Fprintf(w, "InvocationID=%s\nNRestarts=%d\n", invocation, state.restarts)
 		fmt.Fprintf(w, "ExecMainStartTimestamp=%s\n", started.Format("Mon 2006-01-02 15:04:05 MST"))
+		if strings.HasSuffix(name, ".service") {
+			state.printServiceProperties(w)
+		}
 	}
+}
+
+func (s unitState) printServiceProperties(w io.Writer) {
+	serviceType, sinceBoot := "simple", 5*time.Second
+	if s.isOneShot {
+		serviceType = "oneshot"
+	}
+	if s.startedAt.IsZero() {
+		sinceBoot = 0
+	}
+	fmt.Fprintf(w, "Type=%s\nExecMainStartTimestampMonotonic=%d\n", serviceType, sinceBoot.Microseconds())
 }
 
 // SetShutdownInhibitor makes a program block the machine's shutdown, as apt does while it installs

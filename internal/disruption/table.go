@@ -115,6 +115,11 @@ type Services struct {
 	// Cycling lists the services in Running that were already restarting regularly, such as once
 	// an hour. A soak ignores their restarts.
 	Cycling []string `json:"cycling,omitempty"`
+	// Scripts lists the services in Others that had succeeded, and Timers the active timers.
+	// Enabled lists the working units whose unit files were enabled. Older baselines have none.
+	Scripts []string `json:"scripts,omitempty"`
+	Timers  []string `json:"timers,omitempty"`
+	Enabled []string `json:"enabled,omitempty"`
 }
 
 // PendingItem is an action or a check that must succeed before a lock can be released.

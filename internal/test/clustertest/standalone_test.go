@@ -34,6 +34,8 @@ func TestStandalone(t *testing.T) {
 	p.runScenario(t, "broken services", nil, p.stopAtBrokenServices)
 	p.runScenario(t, "broken firewall", []string{"host1"}, p.stopAtBrokenFirewall)
 	p.runScenario(t, "broken mount", []string{"host1"}, p.stopAtBrokenMount)
+	p.runScenario(t, "removed nginx", nil, p.stopAtRemovedNginx)
+	p.runScenario(t, "broken boot script", []string{"host1"}, p.stopAtBrokenBootScript)
 	p.runScenario(t, "old quirks", []string{"host2"}, p.rebootDespiteOldQuirks)
 	p.runScenario(t, "crashes in the soak", nil, p.holdTheWaveAfterCrashes)
 	p.runScenario(t, "busy apt", []string{"host1"}, p.waitForApt)
@@ -242,7 +244,7 @@ add() {
 func (p webPool) acceptHarmlessServices(t *testing.T) {
 	p.runAsRoot(t, p.guests[0], defineAdd+`
 		add failed-before ExecStart=false
-		add removed 'ExecStart=sleep infinity'
+		add removed Type=oneshot RemainAfterExit=yes ExecStart=true
 		printf '[Socket]\nListenStream=/run/idle.sock\n' >idle.socket
 		add idle 'ExecStart=sleep infinity' Sockets=idle.socket`)
 	p.writeSite(t, `systemctl kill idle

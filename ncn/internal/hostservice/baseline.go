@@ -36,8 +36,33 @@ func (p properties) isRunning() bool {
 }
 
 func (p properties) isActive() bool {
-	return p.isRunning() || p["SubState"] == "exited" || p["SubState"] == "mounted"
+	return p.isRunning() || slices.Contains([]string{"exited", "mounted", "waiting", "elapsed"}, p["SubState"])
 }
+
+// number returns a numeric property, or 0 if the unit does not have it.
+func (p properties) number(key string) int64 {
+	n, _ := strconv.ParseInt(p[key], 10, 64)
+	return n
+}
+
+// hasEnded reports whether the service has run during this boot, and has ended without a failure.
+func (p properties) hasEnded() bool {
+	return p["SubState"] == "dead" && p.number("ExecMainStartTimestampMonotonic") > 0
+}
+
+// isFinishedScript reports whether the service has run to completion, unlike a daemon that an
+// operator has stopped. Many scripts have the default type, simple. Their process exits before
+// the unit leaves the active state, whereas that of a stopped daemon exits afterwards.
+func (p properties) isFinishedScript() bool {
+	exited := p.number("ExecMainExitTimestampMonotonic")
+	exitedByItself := exited > 0 && exited <= p.number("ActiveExitTimestampMonotonic")
+	mayBeDaemon := p["Type"] != "" && p["Type"] != "oneshot"
+	return p.hasEnded() && (!mayBeDaemon || exitedByItself)
+}
+
+func isService(name string) bool { return strings.HasSuffix(name, ".service") }
+
+func isTimer(name string) bool { return strings.HasSuffix(name, ".timer") }
 
 // wasSkipped reports whether a condition has kept the unit from starting, as for one that runs only
 // after an update. The time distinguishes it from a unit whose dependency has failed.
@@ -46,10 +71,7 @@ func (p properties) wasSkipped() bool {
 }
 
 // restarts returns how often systemd has restarted the service on its own.
-func (p properties) restarts() int {
-	n, _ := strconv.Atoi(p["NRestarts"])
-	return n
-}
+func (p properties) restarts() int { return int(p.number("NRestarts")) }
 
 // keepsRestarting reports whether systemd has restarted the service many times, most recently
 // within the given period. The period excludes an old burst, such as from an outage of a database.
@@ -88,6 +110,11 @@ func (s Sample) NewBaseline() (baseline Baseline) {
 		case unit.isRemoved(): // It counts as new if an update installs it.
 		case !unit.isActive() || onlyWaits:
 			baseline.Others = append(baseline.Others, name)
+			if unit.isFinishedScript() && !waitingUnit.MatchString(name) {
+				baseline.Scripts = append(baseline.Scripts, name)
+			}
+		case isTimer(name):
+			baseline.Timers = append(baseline.Timers, name)
 		case !unit.isRunning() || unit.keepsRestarting(restartLoopPeriod):
 			baseline.Active = append(baseline.Active, name)
 		default:
@@ -97,8 +124,15 @@ func (s Sample) NewBaseline() (baseline Baseline) {
 			}
 		}
 	}
+
+	baseline.Enabled = slices.DeleteFunc(listWorking(baseline), func(name string) bool {
+		return s.units[name]["UnitFileState"] != "enabled"
+	})
 	return baseline
 }
+
+// listWorking returns the units that worked when the baseline was recorded.
+func listWorking(b Baseline) []string { return slices.Concat(b.Running, b.Active, b.Scripts, b.Timers) }
 
 // ListNotEnabled returns the running services that neither the next boot nor a socket, a timer or
 // D-Bus would start.
@@ -115,9 +149,9 @@ func (s Sample) ListNotEnabled() (names []string) {
 	return names
 }
 
-// ReadSample returns the state of the units that start at boot, are running, or were active before.
+// ReadSample returns the state of the units that start at boot, are running, or worked before.
 func ReadSample(ctx context.Context, m machine.Machine, b Baseline) (Sample, error) {
-	given := strings.Join(slices.Concat(b.Running, b.Active), " ")
+	given := strings.Join(listWorking(b), " ")
 	listing, err := query(ctx, m, machine.ScriptCommand("ncn.service-states", given))
 	if err != nil {
 		return Sample{}, fmt.Errorf("cannot list the systemd services: %w", err)
@@ -142,7 +176,7 @@ func parseSample(b Baseline, listing string) (Sample, error) {
 		running:  strings.Fields(runningList),
 		units:    map[string]properties{},
 	}
-	names, states := slices.Concat(s.boot, s.running, b.Running, b.Active), paragraphs[1:]
+	names, states := slices.Concat(s.boot, s.running, listWorking(b)), paragraphs[1:]
 	if len(s.boot) == 0 || len(bootList) > maxBootListBytes || len(states) != len(names) {
 		return Sample{}, malformed
 	}
@@ -161,9 +195,14 @@ func parseSample(b Baseline, listing string) (Sample, error) {
 	return s, nil
 }
 
-// Check returns a Precondition error if a unit of the baseline is down, if a new unit has failed,
-// or if a service that should be stable has restarted since the earlier sample, which may be zero.
+// Check returns a Precondition error if a unit of the baseline is down or lost, if a new unit has
+// failed, or if a service that should be stable has restarted since the earlier sample, which may
+// be zero.
 func (s Sample) Check(earlier Sample) error {
+	if err := s.checkNothingIsLost(); err != nil {
+		return err
+	}
+
 	for _, name := range s.baseline.Running {
 		unit := s.units[name]
 		if !unit.isRunning() && !unit.isIdle() && !unit.isRemoved() {
@@ -171,13 +210,20 @@ func (s Sample) Check(earlier Sample) error {
 		}
 	}
 
-	for _, name := range s.baseline.Active {
+	for _, name := range slices.Concat(s.baseline.Active, s.baseline.Timers) {
 		unit := s.units[name]
 		// A service in a restart loop may spend most of its time waiting for RestartSec.
 		isBetweenRuns := earlier.units[name].isRunning() && unit.awaitsRestart()
 		isExcused := isBetweenRuns || unit.isIdle() || unit.wasSkipped() || s.isDropped(name)
 		if !unit.isActive() && !isExcused {
 			return newFault(name, fmt.Sprintf("was active before, but is now %.30q", unit["SubState"]))
+		}
+	}
+
+	for _, name := range s.baseline.Scripts {
+		unit := s.units[name]
+		if !unit.hasEnded() && !unit.isActive() && !unit.wasSkipped() && !s.isDropped(name) {
+			return newFault(name, fmt.Sprintf("succeeded before, but is now %.30q", unit["SubState"]))
 		}
 	}
 
@@ -220,21 +266,19 @@ func newFault(unit, problem string) error {
 	return lifecycle.Precondition.Errorf("%s %s; see journalctl -u %[1]s", unit, problem)
 }
 
-// isDropped reports whether a unit of the baseline has been removed. A unit in Baseline.Active also
-// counts if it is stopped and no longer starts at boot, like cloud-init after its first run.
+// isDropped reports whether a unit of the baseline has been removed. Unless it was running, it
+// also counts if it is stopped and no longer starts at boot, like cloud-init after its first run.
 func (s Sample) isDropped(name string) bool {
 	unit := s.units[name]
 	if unit.isRemoved() {
 		return true
 	}
-	return slices.Contains(s.baseline.Active, name) && unit["SubState"] == "dead" && !slices.Contains(s.boot, name)
+	return !slices.Contains(s.baseline.Running, name) && unit["SubState"] == "dead" && !slices.Contains(s.boot, name)
 }
 
-// ListDropped returns the units that were active before, and that the node no longer starts.
+// ListDropped returns the units that worked before, and that the node no longer starts.
 func (s Sample) ListDropped() []string {
-	return slices.DeleteFunc(slices.Concat(s.baseline.Running, s.baseline.Active), func(name string) bool {
-		return !s.isDropped(name)
-	})
+	return slices.DeleteFunc(listWorking(s.baseline), func(name string) bool { return !s.isDropped(name) })
 }
 
 // ListNewFailed returns the failed services that start at boot, and are not in the baseline.
@@ -242,9 +286,10 @@ func (s Sample) ListNewFailed() []string {
 	return slices.DeleteFunc(s.listNew(), func(name string) bool { return !s.units[name].hasFailed() })
 }
 
+// listNew omits timers, because the baselines of older versions have none.
 func (s Sample) listNew() []string {
 	known := slices.Concat(s.baseline.Running, s.baseline.Active, s.baseline.Others)
 	return slices.DeleteFunc(slices.Clone(s.boot), func(name string) bool {
-		return slices.Contains(known, name) || s.units[name].isRemoved()
+		return slices.Contains(known, name) || s.units[name].isRemoved() || isTimer(name)
 	})
 }

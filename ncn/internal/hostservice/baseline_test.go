@@ -42,7 +42,7 @@ func TestSampleCheck(t *testing.T) {
 		"reloading":                {ranBefore, first, "SubState=reload InvocationID=1", nil},
 		"exited when idle":         {ranBefore, first, exited, nil},
 		"started by its socket":    {ranBefore, exited, second, nil},
-		"removed":                  {ranBefore, first, "LoadState=not-found SubState=dead", nil},
+		"removed":                  {ranBefore, first, "LoadState=not-found SubState=dead", lifecycle.Precondition},
 		"restarted":                {ranBefore, first, second, lifecycle.Precondition},
 		"failed":                   {ranBefore, first, "SubState=failed", lifecycle.Precondition},
 		"stopped":                  {ranBefore, first, "SubState=dead TriggeredBy=", lifecycle.Precondition},

@@ -47,15 +47,15 @@ func TestMountThatFailsAfterTheBootFailsTheHost(t *testing.T) {
 }
 
 func TestUnitThatAnUpdateDisables(t *testing.T) {
-	rig.Subtest(t, "an exited unit causes a warning", sshOnly(1), func(t *testing.T, f *rig.Fixture) {
+	rig.Subtest(t, "a firewall fails the host", sshOnly(1), func(t *testing.T, f *rig.Fixture) {
 		machine := f.Machine("host1")
-		machine.SetUnit("first-boot.service", fakes.Unit{Exits: true})
-		disable := func() { machine.SetUnit("first-boot.service", fakes.Unit{Exits: true, Disabled: true}) }
-		warnings := collectWarnings(f.Site)
+		machine.SetUnit("nftables.service", fakes.Unit{Exits: true})
+		disable := func() { machine.SetUnit("nftables.service", fakes.Unit{Exits: true, Disabled: true}) }
 
-		require.NoError(t, f.Reboot("host1", addUpdate(f, disable)))
+		err := f.Reboot("host1", addUpdate(f, disable))
 
-		require.Contains(t, strings.Join(*warnings, "\n"), "first-boot.service")
+		rig.RequireFailedCheck(t, err, "services")
+		require.ErrorContains(t, err, "nftables.service was enabled before")
 	})
 
 	rig.Subtest(t, "a daemon fails the host", sshOnly(1), func(t *testing.T, f *rig.Fixture) {

@@ -1,5 +1,5 @@
 # Prints the state of the units that systemd starts at boot, of the running services, and of the given units. Changes
-# nothing. Sockets are included, because they stand in for the services that start on demand.
+# nothing. Sockets and timers are included, because they stand in for the services that start on demand.
 # Argument: units, separated by spaces.
 # The first line lists the units that start at boot, and the second the running services. A paragraph follows for each
 # of them, and then for each given unit. The paragraphs are identified by their order, because systemctl shows an alias
@@ -10,11 +10,12 @@ IFS= read -r given
 
 # "Enabled" would miss generated units, such as Debian's postgresql@15-main.service.
 dependencies=$(systemctl list-dependencies --all --plain --full --no-pager default.target)
-boot=$(printf '%s\n' "$dependencies" | grep -Eo '[^ ]*[^ @]\.(service|socket|mount)$' | sort -u | tr '\n' ' ')
+boot=$(printf '%s\n' "$dependencies" | grep -Eo '[^ ]*[^ @]\.(service|socket|mount|timer)$' | sort -u | tr '\n' ' ')
 running=$(systemctl list-units --type=service --state=running --plain --full --no-legend | awk '{ printf "%s ", $1 }')
 printf '%s\n%s \n\n' "$boot" "$running" # the space keeps an empty list from ending the paragraph
 
 properties=LoadState,SubState,InvocationID,NRestarts,ExecMainStartTimestamp,ExecMainStartTimestampMonotonic
 properties=$properties,ConditionResult,ConditionTimestampMonotonic,TriggeredBy,BusName,UnitFileState,FragmentPath
+properties=$properties,Type,ExecMainExitTimestampMonotonic,ActiveExitTimestampMonotonic,Conflicts
 # shellcheck disable=SC2086
 systemctl show --no-pager -p $properties -- $boot $running $given
