@@ -11,8 +11,8 @@ import (
 )
 
 // planProbe keeps the check new-pods only if the plan returns the node to service, and then tests
-// whether the cluster accepts the probe pod. A refusal only adds a warning to the preview, and the
-// run still tries to create the pod.
+// whether the cluster accepts the probe pod. A refusal blocks a plan that requires the probe before
+// it changes the node. Otherwise it adds a warning to the preview.
 func (p *planner) planProbe(ctx context.Context, draft *runbook) error {
 	f := &p.facts
 	hasReturned := f.Lock != nil && f.Lock.Stage == disruption.Returned && !draft.isDisruption
@@ -24,11 +24,17 @@ func (p *planner) planProbe(ctx context.Context, draft *runbook) error {
 	if p.spec.Waive.hasWaiver(checkNewPods) || !f.Node.Role.InKubernetes() {
 		return nil
 	}
-	if f.hasNewPodsCheck() {
-		// Other errors must not block the repair of a node that the API server depends on.
-		refusal, _ := jobscope.ReadOnceInPreview(ctx, p.readProbeRefusal)
-		f.ProbeRefusal = string(refusal)
+	i := indexByName(f.PlatformChecks, checkNewPods)
+	if i < 0 {
+		return nil
 	}
+
+	// Other errors must not block the repair of a node that the API server depends on.
+	refusal, _ := jobscope.ReadOnceInPreview(ctx, p.readProbeRefusal)
+	if refusal != "" && p.requiresProbe(f.PlatformChecks[i].Params) {
+		return p.site.newPodsCheck().failure(newUncheckedError(string(refusal)))
+	}
+	f.ProbeRefusal = string(refusal)
 	return nil
 }
 

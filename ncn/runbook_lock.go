@@ -166,7 +166,7 @@ func (res *reservation) listPendingItems(
 		isDue := hasChanged || wasDisrupted || !res.runbook.isDisruption
 		if isPending && isDue {
 			remove(c.asPendingItem())
-			pendingItems = append(pendingItems, pendingItemOfCheck(ctx, c))
+			pendingItems = append(pendingItems, p.pendingItemOfCheck(ctx, c))
 		}
 		// A node that is back in service is not probed again.
 		if isNewPods(c.Use) && hasReturned && res.runbook.hasProbed.Load() {

@@ -55,7 +55,8 @@ func (r *runbook) pollProbe(ctx context.Context, t Task, probe *workload.Probe) 
 	err := t.checkResidentPods(ctx, func(ctx context.Context, _ kube.API, _ string, _ *workload.Stability) error {
 		err := probe.Poll(ctx)
 		if errors.Is(err, workload.ErrCannotProbe) {
-			err = excuseProbeRefusal(ctx, err, probe.HasFailed() || t.Params[failedParam] != nil)
+			hasFailed := probe.HasFailed() || t.Params[failedParam] != nil
+			err = judgeProbeRefusal(ctx, err, hasFailed, r.requiresProbe(t.Params))
 		}
 		r.hasProbed.Store(err == nil)
 		return err
@@ -66,27 +67,50 @@ func (r *runbook) pollProbe(ctx context.Context, t Task, probe *workload.Probe) 
 	return err
 }
 
-// excuseProbeRefusal turns a refusal into a warning, unless the node has failed a probe. Otherwise
-// a program without the permission would return a node that is known to be broken.
-func excuseProbeRefusal(ctx context.Context, refusal error, hasFailed bool) error {
+// requiresProbe reports whether the node may return to service only after a probe, given the
+// check's parameters. An unlock after a reboot need not, because the reboot would not have probed
+// the node either, and a site that only reboots need not allow probe pods.
+func (p *procedure) requiresProbe(params map[string]any) bool {
+	isInherited := params[requiredParam] != nil || params[failedParam] != nil
+	return p.spec.Op == OpMaintain || p.spec.requestsCheck(checkNewPods) || isInherited
+}
+
+func newUncheckedError(refusal string) error {
+	return lifecycle.Precondition.Errorf(
+		"cannot check that the node can start pods: %s; let the pod run in namespace %s",
+		refusal, workload.ProbeNamespace)
+}
+
+// judgeProbeRefusal fails the check, or only warns if the node needs no probe and has failed none.
+func judgeProbeRefusal(ctx context.Context, refusal error, hasFailed, isRequired bool) error {
 	if hasFailed {
 		return Permanent(lifecycle.Precondition.Errorf("%w in an earlier attempt, and cannot be checked again: %s",
 			workload.ErrNotStarted, describeProbeRefusal(refusal)))
+	}
+	if isRequired {
+		return Permanent(newUncheckedError(describeProbeRefusal(refusal)))
 	}
 	lifecycle.SetStepWarning(ctx, "did not check that the node can start pods: "+describeProbeRefusal(refusal))
 	return nil
 }
 
-// failedParam marks the pending check of a node that has failed it.
-const failedParam = "failed"
+// The parameters of the pending check in a node's lock.
+const (
+	failedParam   = "failed"   // the node has failed the check
+	requiredParam = "required" // see requiresProbe
+)
 
 // pendingItemOfCheck returns the check as the node's lock records it.
-func pendingItemOfCheck(ctx context.Context, c selected) disruption.PendingItem {
+func (p *procedure) pendingItemOfCheck(ctx context.Context, c selected) disruption.PendingItem {
 	hasFailedAt := func(stage CheckStage) bool {
 		return errors.Is(journal.LastRecord(ctx, checkStepID(c.Name, stage)).Err(), workload.ErrNotStarted)
 	}
-	if isNewPods(c.Use) && slices.ContainsFunc([]CheckStage{Return, NextNode}, hasFailedAt) {
+	switch {
+	case !isNewPods(c.Use):
+	case slices.ContainsFunc([]CheckStage{Return, NextNode}, hasFailedAt):
 		c.Params = map[string]any{failedParam: true}
+	case c.Params == nil && p.requiresProbe(nil):
+		c.Params = map[string]any{requiredParam: true}
 	}
 	return c.asPendingItem()
 }

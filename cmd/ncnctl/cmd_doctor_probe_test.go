@@ -59,16 +59,15 @@ func TestDoctorSuggestsARoleBindingOnlyForAnRBACDenial(t *testing.T) {
 	}
 }
 
-func TestMaintainWarnsIfItCannotProbe(t *testing.T) {
+func TestMaintainIsRefusedIfItCannotProbe(t *testing.T) {
 	onPlainCluster(t, fakes.Layout{Kubeadm: true, NoBMC: true, Masters: 3, Workers: 3}, func(o operator) {
 		permitted, _ := o.expectNoChange(exitOK, "maintain worker1 --action p --dry-run")
 		o.denyPods()
 
-		preview, _ := o.expectNoChange(exitOK, "maintain worker1 --action p --dry-run")
-		stdout, stderr := o.expect(exitOK, "maintain worker1 --action p --confirm worker1")
+		_, stderr := o.expectNoChange(exitRefused, "maintain worker1 --action p --confirm worker1")
 
 		require.NotContains(o.t, permitted, "WARNING")
-		require.Contains(o.t, preview, "WARNING")
-		require.Regexp(o.t, `new-pods.*did not check`, stdout+stderr)
+		require.Contains(o.t, stderr, "--waive new-pods")
+		o.expect(exitOK, "maintain worker1 --action p --confirm worker1 --waive new-pods=untested")
 	})
 }

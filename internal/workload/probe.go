@@ -25,9 +25,9 @@ const ErrCannotProbe = lifecycle.Sentinel("the probe pod is refused")
 // example because the API server is down.
 const ErrNotStarted = lifecycle.Sentinel("the node has not started the probe pod")
 
-// probeManifest takes the pod's name, and the Node's name and UID. The pod meets the restricted Pod
-// Security Standard. Its image does not exist, so it needs no registry and never runs anything.
-// Its explicit resources satisfy quotas, and keep a LimitRange's defaults from making it too large.
+// probeManifest takes the pod's name, the Node's name and UID, and the container's resources. The
+// pod meets the restricted Pod Security Standard. Its image does not exist, so it needs no registry
+// and never runs anything.
 //
 // A leftover must not block a drain. The pod therefore has a controller, and has no grace period,
 // which would leave it terminating forever on a node with a broken network plugin.
@@ -51,11 +51,14 @@ const probeManifest = `{
       "name": "probe",
       "image": "probe.invalid/absent:1",
       "imagePullPolicy": "Never",
-      "resources": {"requests": {"cpu": "0", "memory": "0"}, "limits": {"cpu": "500m", "memory": "128Mi"}},
+      "resources": %[4]s,
       "securityContext": {"allowPrivilegeEscalation": false, "capabilities": {"drop": ["ALL"]}}
     }]
   }
 }`
+
+// smallResources satisfy quotas, and keep a LimitRange's defaults from making the pod too large.
+const smallResources = `{"requests": {"cpu": "0", "memory": "0"}, "limits": {"cpu": "500m", "memory": "128Mi"}}`
 
 // Probe finds out whether a node can start pods, by creating one. It trusts only a pod that it has
 // created itself, because a leftover may have started before the node's last change.
@@ -181,12 +184,24 @@ func (p *Probe) createPod(
 	}
 
 	q := kube.ObjectQuery{Version: "v1", Resource: "pods", Namespace: ProbeNamespace, Name: name}
-	err = create(ctx, q, fmt.Appendf(nil, probeManifest, name, node.Name, node.UID))
-	switch lifecycle.KindOf(err) {
-	case lifecycle.Denied, lifecycle.Invalid, lifecycle.NotFound: // admission policies choose their own status
-		return fmt.Errorf("%w: %w", ErrCannotProbe, err)
+	refusal := create(ctx, q, fmt.Appendf(nil, probeManifest, name, node.Name, node.UID, smallResources))
+	if !isRefusal(refusal) {
+		return refusal
+	}
+
+	// A LimitRange gives a container without resources values within its minimum and maximum
+	// (kubernetes, SetDefaults_LimitRangeItem in pkg/apis/core/v1/defaults.go).
+	err = create(ctx, q, fmt.Appendf(nil, probeManifest, name, node.Name, node.UID, "{}"))
+	if isRefusal(err) {
+		return fmt.Errorf("%w: %w", ErrCannotProbe, refusal)
 	}
 	return err
+}
+
+// isRefusal accepts several kinds, because admission policies choose their own status.
+func isRefusal(err error) bool {
+	kind := lifecycle.KindOf(err)
+	return kind == lifecycle.Denied || kind == lifecycle.Invalid || kind == lifecycle.NotFound
 }
 
 // Remove deletes the node's probe pods, including those that other processes have left behind.

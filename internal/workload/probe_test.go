@@ -1,7 +1,9 @@
 package workload_test
 
 import (
+	"bytes"
 	"context"
+	"encoding/json"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -84,5 +86,28 @@ func TestProbeKeepsTheKubeletsReasonUntilAPodIsAdmitted(t *testing.T) {
 
 		require.ErrorContains(t, pollAfter(time.Minute), "OutOfpods")
 		require.NotContains(t, pollAfter(time.Minute).Error(), "OutOfpods", "the third pod has another problem")
+	})
+}
+
+// limitRanger rejects a request for no CPU, as the admission plugin LimitRanger does in a namespace
+// with a minimum. It admits a container without resources, which gets the LimitRange's defaults.
+type limitRanger struct{ kube.API }
+
+func (l limitRanger) CreateObject(ctx context.Context, q kube.ObjectQuery, manifest json.RawMessage) error {
+	if bytes.Contains(manifest, []byte(`"cpu": "0"`)) {
+		return lifecycle.Denied.Errorf("minimum cpu usage per Container is 10m, but request is 0")
+	}
+	return l.API.CreateObject(ctx, q, manifest)
+}
+
+func TestProbeFitsALimitRangeWithAMinimum(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := fakes.NewCluster(t, fakes.Layout{Kubeadm: true, Masters: 1, Workers: 1})
+		probe := workload.Probe{API: limitRanger{cluster.Kube()}, Node: "worker1"}
+
+		require.ErrorIs(t, probe.Poll(t.Context()), workload.ErrNotStarted)
+		time.Sleep(time.Minute) // the polling interval
+
+		require.NoError(t, probe.Poll(t.Context()))
 	})
 }

@@ -190,7 +190,7 @@ func (r racer) maintainHosts(ctx context.Context) error {
 	errs := make([]error, len(r.Hosts))
 	var operations sync.WaitGroup
 	for i, host := range r.Hosts {
-		operations.Go(func() { errs[i] = ncn.Maintain(ctx, site.Host(host)) })
+		operations.Go(func() { errs[i] = ncn.Maintain(ctx, site.Host(host), ncn.Waive("new-pods", "no kubelets")) })
 	}
 	operations.Wait()
 	return errors.Join(errs...)

@@ -266,7 +266,7 @@ func TestAfterAFailedProbe(t *testing.T) {
 	})
 }
 
-func TestRefusedProbeWarnsInPreviewAndResult(t *testing.T) {
+func TestRefusedProbeIsNotAPass(t *testing.T) {
 	tests := map[string]func(*rig.Fixture){
 		"RBAC":      func(f *rig.Fixture) { refusePods(f, lifecycle.Denied) },
 		"admission": func(f *rig.Fixture) { refusePods(f, lifecycle.Invalid) },
@@ -276,14 +276,29 @@ func TestRefusedProbeWarnsInPreviewAndResult(t *testing.T) {
 	}
 
 	for name, prevent := range tests {
-		rig.Subtest(t, name, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
-			addRuntimeActions(f)
-			f.Spec.Actions = []ncn.Use{{Name: "keep"}}
+		rig.Subtest(t, name+" blocks a maintenance", rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
+			changedNodes := addRuntimeActions(f)
 			prevent(f)
 
-			preview, err := rig.ReadPreviewDetails(t.Context(), f.Site, f.NewSpec(ncn.OpMaintain, "worker1"))
+			rig.RequireFailedCheck(t, maintain(f, "worker1", "break"), "new-pods")
+			rig.RequireFailedCheck(t, f.Reboot("worker1", requestNewPods()), "new-pods")
+
+			require.Empty(t, changedNodes())
+			require.True(t, f.TakesPods("worker1"))
+			require.NoError(t, maintain(f, "worker1", "keep", ncn.Waive("new-pods", rig.Reason)))
+		})
+
+		// The reboot itself would not have probed the node.
+		rig.Subtest(t, name+" only warns after a reboot", rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
+			prevent(f)
+			repair := f.AddFailingCheck(ncn.Return, "worker1")
+			rig.RequireFailedCheck(t, f.Reboot("worker1"), "sensor")
+			rig.RequireFailedCheck(t, unlock(f, "worker1"), "sensor")
+			repair()
+
+			preview, err := rig.ReadPreviewDetails(t.Context(), f.Site, f.NewSpec(ncn.OpUnlock, "worker1"))
 			require.NoError(t, err)
-			require.NoError(t, maintain(f, "worker1", "keep", ncn.WithID("j")))
+			require.NoError(t, unlock(f, "worker1", ncn.WithID("j")))
 
 			require.NotEmpty(t, preview.Nodes[0].ProbeRefusal)
 			require.Equal(t, []string{"check-new-pods"}, listWarnings(f, "j"))
@@ -293,7 +308,7 @@ func TestRefusedProbeWarnsInPreviewAndResult(t *testing.T) {
 	}
 }
 
-func TestProbeThatIsPreventedOnlyAtRunTimeWarns(t *testing.T) {
+func TestProbeThatIsPreventedOnlyAtRunTimeFails(t *testing.T) {
 	tests := map[string]func(*rig.Fixture){
 		"revoked permission": func(f *rig.Fixture) {
 			f.After("drain", func() { refusePods(f, lifecycle.Denied) })
@@ -307,14 +322,15 @@ func TestProbeThatIsPreventedOnlyAtRunTimeWarns(t *testing.T) {
 			addRuntimeActions(f)
 			prevent(f)
 
-			require.NoError(t, maintain(f, "worker1", "keep", ncn.WithID("j")))
+			rig.RequireFailedCheck(t, maintain(f, "worker1", "keep"), "new-pods")
+			rig.RequireFailedCheck(t, unlock(f, "worker1"), "new-pods")
 
-			require.Equal(t, []string{"check-new-pods"}, listWarnings(f, "j"))
+			require.True(t, f.IsCordoned("worker1"))
 		})
 	}
 }
 
-func TestFullNodeIsExcusedOnlyIfItWasNotDrained(t *testing.T) {
+func TestFullNodeDoesNotPass(t *testing.T) {
 	tests := map[string]func(*rig.Fixture){
 		"pod limit": func(f *rig.Fixture) {
 			f.Kubernetes().ChangeNode("worker1", func(n *kube.Node) { n.Capacity["pods"] = "2" })
@@ -327,9 +343,10 @@ func TestFullNodeIsExcusedOnlyIfItWasNotDrained(t *testing.T) {
 			addRuntimeActions(f)
 			fill(f)
 
-			require.NoError(t, maintain(f, "worker1", "keep", ncn.NoDrain(), ncn.WithID("j")))
+			err := maintain(f, "worker1", "keep", ncn.NoDrain())
 
-			require.Contains(t, listWarnings(f, "j"), "check-new-pods")
+			rig.RequireFailedCheck(t, err, "new-pods")
+			require.ErrorContains(t, err, "no room")
 		})
 		rig.Subtest(t, name+", drained", rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 			addRuntimeActions(f)
@@ -345,9 +362,11 @@ func TestFullNodeIsExcusedOnlyIfItWasNotDrained(t *testing.T) {
 func TestOutageDuringARefusedProbeDoesNotCountAsAFailedProbe(t *testing.T) {
 	rig.Run(t, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
 		f.Fail(fakes.Match{Op: fakes.KubeCreatePod, Count: math.MaxInt}, lifecycle.Denied)
-		patch := f.AddAction("patch", ncn.Drained, func(context.Context, ncn.Task) error { return nil })
+		repair := f.AddFailingCheck(ncn.Return, "worker1")
+		rig.RequireFailedCheck(t, f.Reboot("worker1"), "sensor")
+		repair()
 		f.After("check-daemonsets", sync.OnceFunc(func() { f.Kubernetes().StopAPIServer(23 * time.Minute) }))
-		rig.RequireFailedCheck(t, ncn.Maintain(t.Context(), f.Site.Host("worker1"), patch), "new-pods")
+		rig.RequireFailedCheck(t, unlock(f, "worker1"), "new-pods")
 
 		require.NoError(t, ncn.Unlock(t.Context(), f.Site.Host("worker1")))
 
@@ -362,7 +381,7 @@ func TestFaultsOfTheAPIDoNotExcuseABrokenRuntime(t *testing.T) {
 		"brief outage":           func(f *rig.Fixture) { f.Fail(creation.Times(3), lifecycle.Unavailable) },
 		"unreachable webhook":    func(f *rig.Fixture) { refusePods(f, lifecycle.Unavailable) },
 		"lost response":          func(f *rig.Fixture) { f.LoseReply(creation) },
-		"refusal of the 2nd pod": func(f *rig.Fixture) { f.Fail(creation.After(2), lifecycle.Denied) },
+		"refusal of the 2nd pod": func(f *rig.Fixture) { f.Fail(creation.After(2).Times(2), lifecycle.Denied) },
 	}
 
 	for name, inject := range tests {
