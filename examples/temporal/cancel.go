@@ -12,7 +12,8 @@ import (
 )
 
 // cancelRequest ends a job that reboots or rebuilds one node, and returns an error if the node is
-// left out of service. It is safe to repeat, and does not depend on Temporal.
+// left out of service or a cleanup step has failed. It is safe to repeat, and does not depend on
+// Temporal.
 func cancelRequest(ctx context.Context, s *ncn.Site, id string) error {
 	const reason = "the request was canceled"
 	jobs := job.New(s.Journal, ncn.Kind(s))
@@ -57,7 +58,13 @@ func cancelRequest(ctx context.Context, s *ncn.Site, id string) error {
 	if status.State == lifecycle.StateDone || !status.MayHaveChanged {
 		return nil
 	}
-	return returnToService(ctx, s.Host(spec.Hosts[0]), id+".unlock", ncn.Spec{Waive: spec.Waive})
+	if err := returnToService(ctx, s.Host(spec.Hosts[0]), id+".unlock", ncn.Spec{Waive: spec.Waive}); err != nil {
+		return err
+	}
+	if host := status.Hosts[0]; host.State == job.HostNeedsAttention { // such as CFS, which an unlock ignores
+		return lifecycle.Precondition.Errorf("a cleanup step of job %s has failed: %s", id, host.Message)
+	}
+	return nil
 }
 
 // isTooLateToCancel reports whether the node needs the rest of its reboot or rebuild.

@@ -232,6 +232,21 @@ func TestCleanupReportsANodeThatStaysArmed(t *testing.T) {
 	})
 }
 
+func TestCleanupReportsANodeThatStaysDisabledInCFS(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 3, Release: fakes.CSM16})
+		s := cluster.Site()
+		windDown := make(chan struct{})
+		require.Error(t, ncn.Rebuild(t.Context(), s.Host("ncn-w001"), ncn.Worker, ncn.WithID("ticket"),
+			lifecycle.WithWindDown(windDown), onStep("drain", func() { close(windDown) })))
+		cluster.Fail(fakes.Match{Op: fakes.CFSPatch, Count: 1000}, lifecycle.Denied)
+
+		err := cancelRequest(t.Context(), s, "ticket")
+
+		require.ErrorContains(t, err, "cfs-enable")
+	})
+}
+
 func TestCleanupOfAJobThatWasNeverSubmitted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		require.NoError(t, cancelRequest(t.Context(), newCluster(t).Site(), "ticket"))

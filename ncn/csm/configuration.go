@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
+	"slices"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
@@ -267,13 +268,12 @@ func (e earlyCFSDisabling) Steps(t ncn.Task, _ json.RawMessage) (steps, final []
 		},
 		Do: func(ctx context.Context) error {
 			isUnchanged, inspectErr := t.IsUnchanged(ctx)
-			if inspectErr != nil {
-				lifecycle.SetStepMessage(
-					ctx,
-					"the node is unreachable and stays disabled until its next boot, or: "+enable,
-				)
+			if inspectErr == nil && !isUnchanged {
+				return nil
 			}
-			if !isUnchanged {
+			if inspectErr != nil && hasBegunRestartOrWipe(ctx) {
+				lifecycle.SetStepWarning(ctx,
+					"the node is unreachable and stays disabled in CFS until its next boot, or: "+enable)
 				return nil
 			}
 
@@ -287,6 +287,12 @@ func (e earlyCFSDisabling) Steps(t ncn.Task, _ json.RawMessage) (steps, final []
 			return e.setDesired(ctx, t.Node, component.Desired, cfsEnabled)
 		},
 	}}
+}
+
+func hasBegunRestartOrWipe(ctx context.Context) bool {
+	return slices.ContainsFunc([]string{stepid.Wipe, stepid.PowerOff, stepid.Reboot}, func(id string) bool {
+		return journal.LastRecord(ctx, id).Type != ""
+	})
 }
 
 // planDesiredConfiguration reports whether the spec's configuration needs a step of its own,
