@@ -72,8 +72,8 @@ func (s *Service) pauseAndNotify(ctx context.Context, id, reason string) error {
 	return nil
 }
 
-// addPausedJobs sets Pauses, and adds the advice to cancel or continue each of those jobs. Errors
-// are ignored, as for other advice.
+// addPausedJobs sets Pauses, and adds the advice to cancel each of those jobs. Errors are
+// ignored, as for other advice.
 func (s *Service) addPausedJobs(ctx context.Context, status Status) Status {
 	reasons, _ := s.listJobsToPause(ctx, status.recordedJob())
 	maps.DeleteFunc(reasons, func(id, _ string) bool {
@@ -89,16 +89,12 @@ func (s *Service) addPausedJobs(ctx context.Context, status Status) Status {
 	if firstAlternative < 0 {
 		firstAlternative = len(status.Advice)
 	}
-	var cancels, continues []Advice
+	var cancels []Advice
 	for _, id := range slices.Sorted(maps.Keys(reasons)) {
 		cancels = append(cancels, Advice{
 			Remedy: RemedyCancel, Job: id, Reason: "to end the job that was paused because " + reasons[id],
 		})
-		continues = append(continues, Advice{
-			Remedy: RemedyContinue, Job: id, Alternative: true, Conditional: true,
-			Reason: "only if that job's remaining work is still wanted",
-		})
 	}
-	status.Advice = append(slices.Insert(status.Advice, firstAlternative, cancels...), continues...)
+	status.Advice = slices.Insert(status.Advice, firstAlternative, cancels...)
 	return status
 }

@@ -286,8 +286,13 @@ func adviseCancelAfterRollback(s job.Status, reverted []revertedNode) []job.Advi
 	if isCanceling := s.State == lifecycle.StateOpen && s.Canceled != ""; isCanceling {
 		return s.Advice
 	}
-	rest := demoteContinue(s.Advice, adviseSkips(s, reverted))
-	return append(adviseCancel(s, reverted[0].describe()), rest...)
+	return append(adviseCancel(s, reverted[0].describe()), withoutContinueOrSkip(s.Advice)...)
+}
+
+func withoutContinueOrSkip(list []job.Advice) []job.Advice {
+	return slices.DeleteFunc(slices.Clone(list), func(a job.Advice) bool {
+		return continuesJob(a) || a.Remedy == job.RemedySkip
+	})
 }
 
 // adviseCancel returns the advice to cancel a job with a suspect image, or nil if the job is
@@ -299,22 +304,14 @@ func adviseCancel(s job.Status, reason string) []job.Advice {
 	return []job.Advice{{Remedy: job.RemedyCancel, Reason: "to stop the rollout because " + reason}}
 }
 
-// adviseSkips returns a skip for each reverted node at which the continued job would halt.
-func adviseSkips(s job.Status, reverted []revertedNode) (all []job.Advice) {
-	for _, n := range reverted {
-		state := findHost(s.Hosts, n.name).State
-		if !slices.Contains([]job.HostState{job.HostDone, job.HostSkipped, job.HostRunning}, state) {
-			all = append(all, job.Advice{Remedy: job.RemedySkip, Host: n.name, Reason: n.describe()})
-		}
-	}
-	return all
+func continuesJob(a job.Advice) bool {
+	return a.Remedy == job.RemedyContinue || a.Remedy == job.RemedyHandOver
 }
 
 // demoteContinue turns the advice to continue into an alternative, so that an operator
 // decides whether to trust a suspect image. skips are inserted before it, as the first steps of
 // that alternative.
 func demoteContinue(list, skips []job.Advice) []job.Advice {
-	continuesJob := func(a job.Advice) bool { return a.Remedy == job.RemedyContinue || a.Remedy == job.RemedyHandOver }
 	i := slices.IndexFunc(list, continuesJob)
 	if i < 0 {
 		return list

@@ -90,6 +90,12 @@ func (b batch) planNode(ctx context.Context, p *planner, m batchMember, id strin
 			return nil, err
 		}
 	}
+	if b.installsImageIn(p.facts) {
+		if err := b.checkImageNotRejected(ctx); err != nil {
+			return nil, err
+		}
+		b.guardAgainstRejectedImage(plan)
+	}
 	if err := b.checkLaterRolesPrerequisites(ctx, m, p.facts); err != nil {
 		return nil, err
 	}
@@ -277,7 +283,12 @@ func (b batch) restorePlan(ctx context.Context, kind string, args, facts json.Ra
 	if err := p.checkSiteSupportsPlan(); err != nil {
 		return nil, err
 	}
-	return p.assemblePlan(p.writeRunbook(p.listSteps))
+
+	plan, err := p.assemblePlan(p.writeRunbook(p.listSteps))
+	if err == nil && b.installsImageIn(p.facts) {
+		b.guardAgainstRejectedImage(plan)
+	}
+	return plan, err
 }
 
 // checkLaterRolesPrerequisites blocks the first node of an upgrade if the upgrade would halt at a

@@ -2,6 +2,7 @@ package ncn
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -9,8 +10,10 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 	"github.com/ncnkit/lifecycle/ncn/internal/permit"
+	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
 // This file keeps the image that a rollback rejects from reaching further nodes.
@@ -70,11 +73,91 @@ func repeatsChange(s job.Status, change permit.ImageChange) bool {
 	if s.Kind != spec.JobKind() || decodeKeepingNumbers(s.Spec, &spec) != nil {
 		return false
 	}
+	return spec.installsImage(ImageRef(change.To))
+}
+
+func (s Spec) installsImage(wanted ImageRef) bool {
 	getsImage := func(role lifecycle.Role) bool {
-		image := spec.ImageFor(role)
-		return image != nil && *image == ImageRef(change.To)
+		image := s.ImageFor(role)
+		return image != nil && *image == wanted
 	}
-	return spec.Op.isOneOf(OpRebuild, OpUpgrade) && slices.ContainsFunc(allRoles(), getsImage)
+	return s.Op.isOneOf(OpRebuild, OpUpgrade) && slices.ContainsFunc(allRoles(), getsImage)
+}
+
+// installsImageIn reports whether a plan of the job puts an image on its node.
+func (b batch) installsImageIn(f planFacts) bool {
+	return b.mayChangeImages() && !f.NotNeeded && !f.Idle && !f.UpToDate && !f.Finishes
+}
+
+// checkImageNotRejected halts a job whose image a later rollback rejects. Pausing or canceling the
+// job is not enough, because any job can be continued. A newer job may install the image again.
+func (b batch) checkImageNotRejected(ctx context.Context) error {
+	if b.job == "" || isNil(b.site.Journal) {
+		return nil
+	}
+	newestFirst, err := b.site.Journal.Find(ctx, journal.Query{Kind: journal.JobKindPrefix})
+	if err != nil {
+		return err
+	}
+
+	own := slices.IndexFunc(newestFirst, func(s journal.RunSummary) bool { return s.Run == b.job })
+	for _, later := range newestFirst {
+		if own < 0 || later.Began.Before(newestFirst[own].Began) {
+			break
+		}
+		if later.Run == b.job {
+			continue
+		}
+		changes, err := b.site.listRejectedChanges(ctx, later.Run)
+		if err != nil {
+			return err
+		}
+		for _, change := range changes {
+			if change.Job == b.job || b.spec.installsImage(ImageRef(change.To)) {
+				return lifecycle.Precondition.Errorf("the rollback %s has rejected the image %s; cancel this job, "+
+					"and submit a new one%.0w", later.Run, change.To, errUpgradeWouldHalt)
+			}
+		}
+	}
+	return nil
+}
+
+// guardAgainstRejectedImage repeats checkImageNotRejected before the first step that takes the node
+// down, for a run that a rollback overtakes or that is resumed after one.
+func (b batch) guardAgainstRejectedImage(plan *lifecycle.Plan) {
+	i := slices.IndexFunc(plan.Steps, func(s lifecycle.Step) bool { return s.Disrupts })
+	if i < 0 {
+		return
+	}
+	first := &plan.Steps[i]
+	first.Precondition = step.ChainChecks(func(ctx context.Context) error {
+		if hasBegun := journal.LastRecord(ctx, first.ID).Type != ""; hasBegun {
+			return nil
+		}
+		return b.checkImageNotRejected(ctx)
+	}, first.Precondition)
+}
+
+// listRejectedChanges returns the changes of image that a job undoes. A rollback that was canceled
+// before it changed a node has none.
+func (s *Site) listRejectedChanges(ctx context.Context, id string) (changes []permit.ImageChange, _ error) {
+	status, err := job.New(s.Journal).Get(ctx, id)
+	if lifecycle.KindOf(err).Temporary() { // A damaged or deleted job must not block the others.
+		return nil, err
+	}
+	isWithdrawn := status.Canceled != "" && !status.MayHaveChanged
+	if status.Operation != string(OpRollback) || isWithdrawn {
+		return nil, ctx.Err()
+	}
+
+	var facts jobFacts
+	_ = json.Unmarshal(status.Facts, &facts) // This fails only for a job of another kind.
+	for _, m := range facts.Members {
+		if m.Undoes != nil {
+			changes = append(changes, *m.Undoes)
+		}
+	}
+	return changes, nil
 }
 
 // mentionPausedJobs adds the jobs that a rollback has paused to the error of its job, because they

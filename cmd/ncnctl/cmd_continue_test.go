@@ -89,7 +89,7 @@ func TestCommandsThatAddConsentPromptAgain(t *testing.T) {
 }
 
 // A rollback has since changed the job's failed node, so ncnctl first suggests canceling the job.
-func TestJobThatARollbackHasOvertakenOffersASkipOnlyAsAnAlternative(t *testing.T) {
+func TestJobThatARollbackHasOvertakenOffersOnlyACancel(t *testing.T) {
 	onCSMCluster(t, fakes.CSM12, func(o operator) {
 		o.failJobAt("ncn-w002", "restore", "rebuild ncn-w002 ncn-w003 --image ncn-images/k8s:0.1.110")
 		id := o.newestJob().ID
@@ -97,12 +97,12 @@ func TestJobThatARollbackHasOvertakenOffersASkipOnlyAsAnAlternative(t *testing.T
 		o.expectConfirmed(exitOK, "rollback ncn-w002")
 
 		next := o.expectConfirmed(exitFailed, "continue "+id)
-		require.Len(o.t, next, 3)
+		require.Len(o.t, next, 1)
 		require.True(o.t, strings.HasPrefix(next[0], "cancel "+id), next)
-		require.True(o.t, strings.HasPrefix(next[1], "skip "+id+" ncn-w002 --reason "), next)
 
-		o.expectConfirmed(exitOK, next[1])
-		o.expectConfirmed(exitOK, next[2])
+		o.expectConfirmed(exitOK, "skip "+id+" ncn-w002 --reason reverted")
+		o.expectConfirmed(exitFailed, "continue "+id)
+		require.Equal(o.t, 1, o.Machine("ncn-w003").Generation())
 		require.Equal(o.t, 3, o.Machine("ncn-w002").Generation(), "installed by the rebuild and the rollback only")
 	})
 }

@@ -41,13 +41,11 @@ func printJobsToPause(w *console, p job.Preview) {
 	}
 }
 
-// printPause says that a request has paused another job, and how to end that pause.
+// printPause says that a request has paused another job, and how to end that job.
 func (a *app) printPause(id, reason string) {
-	a.stderr.printParagraph("Job %s is paused, because %s. Its running nodes continue. To end that job, run:",
+	a.stderr.printParagraph("Job %s is paused, because %s. Nodes that are down finish. To end that job, run:",
 		id, reason)
 	a.stderr.printCommand(a.formatNcnctlCommand("cancel", id))
-	a.stderr.printParagraph("To let it start more nodes, run:")
-	a.stderr.printCommand(a.formatNcnctlCommand("continue", id))
 }
 
 // pauseJobsInTheWay pauses the jobs that a preview lists, before the user has confirmed. A running

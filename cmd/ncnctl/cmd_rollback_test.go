@@ -50,7 +50,7 @@ func TestRollbackOfACanaryPausesTheUpgradeAndOffersToCancelIt(t *testing.T) {
 
 		require.Equal(o.t, "debian/12", o.runningImage("worker1"))
 		require.Equal(o.t, "debian/12", o.runningImage("worker2"))
-		require.Contains(o.t, next, "continue "+id)
+		require.NotContains(o.t, next, "continue "+id)
 
 		o.expectConfirmed(exitOK, o.findCommand(next, "cancel "+id))
 		time.Sleep(time.Minute) // until the server has seen the request

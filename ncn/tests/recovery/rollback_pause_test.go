@@ -2,6 +2,7 @@ package recovery_test
 
 import (
 	"context"
+	"sync"
 	"testing"
 	"time"
 
@@ -98,11 +99,9 @@ func TestRollbackOfTheCanaryPausesItsUpgrade(t *testing.T) {
 			rollback, err := f.Jobs().Get(t.Context(), "rollback", job.WithSteps)
 			require.NoError(t, err)
 			require.Contains(t, rollback.Pauses, "upgrade")
-			require.Len(t, rollback.Advice, 2)
-			cancel, resume := rollback.Advice[0], rollback.Advice[1]
+			require.Len(t, rollback.Advice, 1)
+			cancel := rollback.Advice[0]
 			require.Equal(t, job.Advice{Remedy: job.RemedyCancel, Job: "upgrade", Reason: cancel.Reason}, cancel)
-			require.Equal(t, job.RemedyContinue, resume.Remedy)
-			require.True(t, resume.Alternative, "continuing would install the rejected image")
 		})
 	}
 }
@@ -274,5 +273,119 @@ func TestRollbackKeepsTheReasonOfAnEarlierPause(t *testing.T) {
 		upgrade, err := f.Jobs().Get(t.Context(), "upgrade")
 		require.NoError(t, err)
 		require.Contains(t, upgrade.Paused, "change freeze")
+	})
+}
+
+func TestContinueAfterARollbackDoesNotInstallTheRejectedImage(t *testing.T) {
+	tests := map[string]func(*testing.T, *rig.Fixture){
+		"the upgrade that installed it has ended": func(t *testing.T, f *rig.Fixture) {
+			repair := f.AddFailingCheck(ncn.Planning, "worker3")
+			require.Error(t, f.Jobs().Run(t.Context(), upgradeOf(debian("13"), "worker1", "worker3"), job.WithID("j")))
+			repair()
+		},
+		"another upgrade is waiting": func(t *testing.T, f *rig.Fixture) {
+			require.NoError(t, f.Jobs().Run(t.Context(), upgradeOf(debian("13"), "worker1")))
+			_, err := f.Jobs().Submit(t.Context(), upgradeOf(debian("13"), "worker3"), job.WithID("j"))
+			require.NoError(t, err)
+		},
+	}
+
+	for name, upgrade := range tests {
+		rig.Subtest(t, name, fourWorkers, func(t *testing.T, f *rig.Fixture) {
+			installDebian12(t, f)
+			upgrade(t, f)
+			require.NoError(t, f.Jobs().Run(t.Context(), rollbackOf("worker1"), job.WithID("back")))
+			generation := f.Machine("worker1").Generation()
+
+			require.NoError(t, f.Jobs().Continue(t.Context(), "j"))
+			err := f.Jobs().Execute(t.Context(), "j")
+
+			require.ErrorContains(t, err, "the rollback back has rejected the image debian/13")
+			require.Equal(t, generation, f.Machine("worker1").Generation())
+			require.Equal(t, rig.NeverReinstalled, f.Machine("worker3").Generation())
+
+			require.NoError(t, f.Jobs().Cancel(t.Context(), "j", rig.Reason))
+			require.NoError(t, f.Jobs().Run(t.Context(), upgradeOf(debian("13"), "worker3")), "a new job may")
+		})
+	}
+}
+
+func TestContinueAfterARollbackOfAnImageFromTheBootParameters(t *testing.T) {
+	rig.Run(t, rig.SmallestCSM(), func(t *testing.T, f *rig.Fixture) {
+		f.PollLessOften()
+		require.NoError(t, f.Run(ncn.OpSetBootParameters, "ncn-w001", "ncn-w002"))
+		repair := f.AddFailingCheck(ncn.Planning, "ncn-w002")
+		rebuild := f.NewSpec(ncn.OpRebuild, "ncn-w001", "ncn-w002")
+		require.Error(t, f.Jobs().Run(t.Context(), rebuild, job.WithID("j")))
+		repair()
+		require.NoError(t, f.Jobs().Run(t.Context(), rollbackOf("ncn-w001")))
+
+		require.NoError(t, f.Jobs().Continue(t.Context(), "j"))
+
+		require.ErrorContains(t, f.Jobs().Execute(t.Context(), "j"), "has rejected the image")
+		require.Equal(t, rig.NeverReinstalled, f.Machine("ncn-w002").Generation())
+	})
+}
+
+func TestCanceledRollbackRejectsNothing(t *testing.T) {
+	rig.Run(t, fourWorkers, func(t *testing.T, f *rig.Fixture) {
+		installDebian12(t, f)
+		require.NoError(t, f.Jobs().Run(t.Context(), upgradeOf(debian("13"), "worker1")))
+		upgrade, err := f.Jobs().Submit(t.Context(), upgradeOf(debian("13"), "worker3"))
+		require.NoError(t, err)
+		rollback, err := f.Jobs().Submit(t.Context(), rollbackOf("worker1"))
+		require.NoError(t, err)
+
+		require.NoError(t, f.Jobs().Cancel(t.Context(), rollback, "a mistake"))
+		require.NoError(t, f.Jobs().Continue(t.Context(), upgrade))
+
+		require.NoError(t, f.Jobs().Execute(t.Context(), upgrade))
+	})
+}
+
+func TestRunThatARollbackOvertakesFinishesOnlyANodeThatIsDown(t *testing.T) {
+	for step, want := range map[string]int{"drain": rig.NeverReinstalled, "power-off": rig.ReinstalledOnce} {
+		for name, isInterrupted := range map[string]bool{"running": false, "resumed": true} {
+			rig.Subtest(t, name+" after "+step, fourWorkers, func(t *testing.T, f *rig.Fixture) {
+				installDebian12(t, f)
+				require.NoError(t, f.Jobs().Run(t.Context(), upgradeOf(debian("13"), "worker1")))
+				ctx, interrupt := context.WithCancel(t.Context())
+				defer interrupt()
+				f.After(step, sync.OnceFunc(func() {
+					_, err := f.Jobs().Submit(t.Context(), rollbackOf("worker1"))
+					require.NoError(t, err)
+					require.NoError(t, f.Jobs().Continue(t.Context(), "j"))
+					if isInterrupted {
+						interrupt()
+					}
+				}))
+
+				_ = f.Jobs().Run(ctx, upgradeOf(debian("13"), "worker3"), job.WithID("j"))
+				_ = f.Jobs().Execute(t.Context(), "j")
+
+				require.Equal(t, want, f.Machine("worker3").Generation())
+				require.False(t, f.IsCordoned("worker3"))
+			})
+		}
+	}
+}
+
+func TestRejectedImageHaltsTheJobEvenIfTheRollbackIsCanceledHalfway(t *testing.T) {
+	rig.Run(t, fourWorkers, func(t *testing.T, f *rig.Fixture) {
+		installDebian12(t, f)
+		require.NoError(t, f.Jobs().Run(t.Context(), upgradeOf(debian("13"), "worker1")))
+		_, err := f.Jobs().Submit(t.Context(), upgradeOf(debian("13"), "worker3", "worker4"), job.WithID("j"))
+		require.NoError(t, err)
+		repair := f.AddFailingCheck(ncn.NextNode, "worker1")
+		require.Error(t, f.Jobs().Run(t.Context(), rollbackOf("worker1"), job.WithID("back")))
+		require.NoError(t, f.Jobs().Cancel(t.Context(), "back", rig.Reason))
+		repair()
+		require.NoError(t, f.Run(ncn.OpUnlock, "worker1"))
+
+		require.NoError(t, f.Jobs().Continue(t.Context(), "j"))
+		err = f.Jobs().Execute(t.Context(), "j")
+
+		require.ErrorContains(t, err, "has rejected the image")
+		require.ErrorContains(t, err, "halted")
 	})
 }
