@@ -78,7 +78,9 @@ type unitState struct {
 }
 
 func (u *installedUnit) stateAt(name string, now time.Time) unitState {
-	state := unitState{subState: "running", isDisabled: u.Disabled, isOneShot: u.OneShot || u.Exits, startedAt: u.startedAt}
+	state := unitState{
+		subState: "running", isDisabled: u.Disabled, isOneShot: u.OneShot || u.Exits, startedAt: u.startedAt,
+	}
 	switch {
 	case u.startedAt.IsZero():
 		state.subState = "dead"
