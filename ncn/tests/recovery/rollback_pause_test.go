@@ -389,3 +389,27 @@ func TestRejectedImageHaltsTheJobEvenIfTheRollbackIsCanceledHalfway(t *testing.T
 		require.ErrorContains(t, err, "halted")
 	})
 }
+
+// The interrupted shutdown may still take effect, so the node does not count as intact.
+func TestRollbackDoesNotStrandANodeWhoseShutdownHasBegun(t *testing.T) {
+	rig.Run(t, fourWorkers, func(t *testing.T, f *rig.Fixture) {
+		installDebian12(t, f)
+		require.NoError(t, f.Jobs().Run(t.Context(), upgradeOf(debian("13"), "worker1")))
+		ctx, interrupt := context.WithCancel(t.Context())
+		defer interrupt()
+		f.OnCall(func(call fakes.Call) error {
+			if call.By.Step == "power-off" && call.Writes {
+				interrupt()
+			}
+			return ctx.Err()
+		}, nil)
+		require.Error(t, f.Jobs().Run(ctx, upgradeOf(debian("13"), "worker3"), job.WithID("j")))
+		f.OnCall(nil, nil)
+		_, err := f.Jobs().Submit(t.Context(), rollbackOf("worker1"))
+		require.NoError(t, err)
+
+		require.NoError(t, f.Jobs().Continue(t.Context(), "j"))
+
+		require.NoError(t, f.Jobs().Execute(t.Context(), "j"))
+	})
+}
