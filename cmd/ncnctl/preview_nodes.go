@@ -267,8 +267,7 @@ func printWork(w *console, spec ncn.Spec, n ncn.NodePreview) {
 			"They stay pending until %s returns; --no-drain leaves them in place.", n.Node)
 	}
 	if n.PowerNotVerified {
-		w.printf("  WARNING: the power switch of %s is not verified. "+
-			"A wrong BMC address would power off another machine.", n.Node)
+		w.printf("  WARNING: the power switch of %s is not verified, and may belong to another machine.", n.Node)
 	}
 	if n.ProbeRefusal != "" {
 		w.printf("  WARNING: the job will not check that %s can start pods, because the cluster refuses the "+

@@ -28,6 +28,9 @@ type BMC struct {
 
 	// IsFromFailedRun is true if an earlier run may have left an override for Device.
 	IsFromFailedRun bool
+	// NeedsProof is true if the BMC may be another machine's, and nobody has accepted that risk.
+	// ShutdownStep then halts the node over SSH. A BMC that follows by reporting off is its own.
+	NeedsProof bool
 }
 
 // Address returns the BMC of the machine's node.

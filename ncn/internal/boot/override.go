@@ -189,6 +189,9 @@ func (b BMC) undoOverrides(ctx context.Context) error {
 	}
 
 	isDown := step.MayHaveActed(ctx, stepid.Wipe) || step.MayHaveActed(ctx, stepid.PowerOff)
+	if b.NeedsProof { // another machine must not keep the override
+		isDown = step.Succeeded(ctx, stepid.PowerOff)
+	}
 	alwaysBootsFromNetwork := current.Persistent && current.Device == power.PXE
 	if isDown && !hasBooted && current.Device != power.DeviceNone && !alwaysBootsFromNetwork {
 		lifecycle.SetStepMessage(ctx, fmt.Sprintf("the BMC keeps %q, because the node has not booted yet", current))

@@ -85,9 +85,16 @@ type preShutdownState struct {
 	fetched    *int64 // result of Installer.LastFetch before the power-on
 }
 
-// ShutdownStep asks the system to shut down and cuts the power after 5 minutes.
+// ShutdownStep asks the system to shut down and cuts the power after 5 minutes, unless the BMC
+// needs a proof.
 func (r *Restart) ShutdownStep(before ...step.Check) lifecycle.Step {
 	s := r.CutPowerStep(before...)
+	if r.BMC.NeedsProof {
+		s.Summary = "shut down " + r.Machine.Node.Name + " over SSH, and verify that its BMC then reports off"
+		s.Do = r.haltAndProveWiring
+		return s
+	}
+
 	s.Summary = "shut down " + r.Machine.Node.Name + ", cutting its power if it is still on after 5 minutes" +
 		r.describeWiring()
 	s.Do = func(ctx context.Context) error {
@@ -105,6 +112,7 @@ func (r *Restart) ShutdownStep(before ...step.Check) lifecycle.Step {
 
 		err := r.turnOff(
 			ctx,
+			r.BMC.Power,
 			power.WithSoftShutdownFirst(shutdownTimeout),
 			power.WithShutdownFallback(r.shutDownByCommand),
 			power.WithCheckBeforeForceOff(beforeCut),
@@ -187,14 +195,14 @@ func (r *Restart) CutPowerStep(before ...step.Check) lifecycle.Step {
 		Help:         "Check the node's power state and console, and the address of its BMC.",
 		Done:         r.BMC.IsOff,
 		Precondition: step.ChainChecks(before...),
-		Do:           func(ctx context.Context) error { return r.turnOff(ctx) },
+		Do:           func(ctx context.Context) error { return r.turnOff(ctx, r.BMC.Power) },
 	}
 }
 
 // turnOff turns the node off and, if its UUID is known, verifies that it no longer responds. If the
 // node still responds after three attempts, the BMC belongs to another machine, and turnOff turns
 // that machine back on.
-func (r *Restart) turnOff(ctx context.Context, opts ...power.Option) error {
+func (r *Restart) turnOff(ctx context.Context, ctl power.Controller, opts ...power.Option) error {
 	bmc := r.BMC.Address()
 	if id, err := r.Machine.Inspect(ctx); err == nil && id.XName == r.Machine.Node.XName {
 		r.seen.uuid = id.UUID
@@ -203,7 +211,7 @@ func (r *Restart) turnOff(ctx context.Context, opts ...power.Option) error {
 
 	opts = append(append(r.BMC.powerOptions(ctx), power.WithSettleTime(r.SettleTime)), opts...)
 	for range 3 { // a BMC may report off too early
-		if err := power.TurnOff(ctx, cancelableController{r.BMC.Power}, bmc, opts...); err != nil {
+		if err := power.TurnOff(ctx, cancelableController{ctl}, bmc, opts...); err != nil {
 			return err
 		}
 		isReachable, err := r.isReachable(ctx)
@@ -224,7 +232,7 @@ func (r *Restart) turnOff(ctx context.Context, opts ...power.Option) error {
 
 // CyclePower turns the node off immediately, and then back on.
 func (r *Restart) CyclePower(ctx context.Context) error {
-	if err := r.turnOff(ctx); err != nil {
+	if err := r.turnOff(ctx, r.BMC.Power); err != nil {
 		return err
 	}
 	return r.BMC.turnOn(ctx)
@@ -449,8 +457,12 @@ func (r *Restart) isOnAfterShutdownSettles(ctx context.Context) (on bool, err er
 			}
 			isUp := loginErr == nil && !id.Stopping
 			why := "the node is still on"
-			if loginErr != nil {
-				why = "its power is on, but it is unreachable; if it has halted, run the operation power-cycle"
+			switch {
+			case loginErr != nil && r.BMC.NeedsProof:
+				why = "it is unreachable, but the BMC reports on; check the BMC's address"
+			case loginErr != nil:
+				why = "its power is on, but it is unreachable (" + lifecycle.CauseText(loginErr) +
+					"); if it has halted, run the operation power-cycle"
 			}
 			noShutdownPending := refused || time.Since(began) > shutdownTimeout
 			return isUp && noShutdownPending, why, nil

@@ -25,8 +25,7 @@ type Wiring int
 const (
 	// Verified means that the BMC reports the node's UUID.
 	Verified Wiring = iota
-	// Unverified means that a wrong address would be noticed only after the BMC has turned a
-	// machine off.
+	// Unverified means that the BMC reports no UUID, or one that no known machine has.
 	Unverified
 	// Outlet is an unverified device that can only switch the power. The node is halted with a
 	// command, so its being unreachable does not show that the right machine lost power.
@@ -170,6 +169,31 @@ func (b BMC) inspectAll(ctx context.Context, nodes []lifecycle.Node) []peerRespo
 	}
 	wg.Wait()
 	return responses
+}
+
+// haltAndProveWiring shuts the node down over SSH, and waits until the BMC reports off. It sends
+// the BMC no command that stops a machine.
+func (r *Restart) haltAndProveWiring(ctx context.Context) error {
+	refuseCut := func(context.Context) error {
+		return lifecycle.Precondition.Errorf("the BMC at %s still reports on after the node's shutdown over SSH, "+
+			"so it may belong to another machine; check its address", r.Machine.Node.BMC)
+	}
+	return r.turnOff(ctx, withoutSoftOff{r.BMC.Power},
+		power.WithSoftShutdownFirst(shutdownTimeout),
+		power.WithShutdownFallback(r.shutDownByCommand),
+		power.WithCheckBeforeForceOff(refuseCut),
+		power.WithTimeout(shutdownTimeout+3*machine.ProbeTimeout),
+	)
+}
+
+// withoutSoftOff makes package power use the shutdown fallback.
+type withoutSoftOff struct{ power.Controller }
+
+func (c withoutSoftOff) Do(ctx context.Context, bmc power.BMC, a power.Action) error {
+	if a == power.ActionSoftOff {
+		return lifecycle.Invalid.Errorf("the BMC is not known to be the node's")
+	}
+	return c.Controller.Do(ctx, bmc, a)
 }
 
 // listWitnesses returns the other nodes that are reachable and not shutting down.

@@ -19,7 +19,6 @@ import (
 	"github.com/ncnkit/lifecycle/internal/test/rig"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
-	"github.com/ncnkit/lifecycle/power"
 )
 
 // The separate operations have the same result as a rebuild, and each is recorded in the journal.
@@ -190,30 +189,25 @@ func TestRebootOfANodeArmedAfterThePlan(t *testing.T) {
 	}
 }
 
-// A BMC that turns another machine off is detected because the node still responds, and the other
-// machine is turned on again.
+// A BMC that is not known to be the node's gets no command that stops a machine.
 func TestBMCOfAnotherMachine(t *testing.T) {
-	const (
-		wrongTarget   = "I2 broken: a step of the run for ncn-w001 acts on ncn-w002: power."
-		otherNodeDown = "I15 broken: ncn-w002"
-		erasedTooSoon = "I16 broken: ncn-w001 is erased, and its BMC has never accepted"
-	)
+	const bootOverride = "I2 broken: a step of the run for ncn-w001 acts on ncn-w002: power."
 	tests := map[string]struct {
 		run        func(context.Context, *fakes.Cluster, ncn.Host) error
+		want       lifecycle.Kind
 		violations []string
 	}{
 		"reboot": {
 			run: func(ctx context.Context, _ *fakes.Cluster, host ncn.Host) error {
 				return ncn.Reboot(ctx, host)
 			},
-			violations: []string{wrongTarget, otherNodeDown},
+			want: lifecycle.Incomplete, violations: []string{bootOverride},
 		},
 		"rebuild": {
 			run: func(ctx context.Context, cluster *fakes.Cluster, host ncn.Host) error {
 				return rig.PlanAndRunRebuild(ctx, cluster, host, nil)
 			},
-			// The wipe comes before the power-off that reveals the mistake.
-			violations: []string{wrongTarget, otherNodeDown, erasedTooSoon},
+			want: lifecycle.Precondition,
 		},
 	}
 
@@ -223,18 +217,14 @@ func TestBMCOfAnotherMachine(t *testing.T) {
 				cluster := rig.NewClusterWithViolations(t, fakes.Layout{Workers: 3},
 					"the BMC controls the wrong machine", tt.violations...)
 				site := cluster.Site()
-				wrongBMC := rig.BMCOfNode(cluster, "ncn-w002")
-				site.Power = rig.SwappedBMCs{Controller: site.Power, Other: wrongBMC}
-				boot := cluster.Machine("ncn-w001").BootID()
+				site.Power = rig.SwappedBMCs{Controller: site.Power, Other: rig.BMCOfNode(cluster, "ncn-w002")}
+				boot := cluster.Machine("ncn-w002").BootID()
 
 				err := tt.run(t.Context(), cluster, site.Host("ncn-w001"))
 
-				require.ErrorIs(t, err, lifecycle.Incomplete)
-				require.ErrorContains(t, err, "belongs to another machine")
-				require.Equal(t, boot, cluster.Machine("ncn-w001").BootID())
-				state, err := cluster.Power().State(t.Context(), wrongBMC)
-				require.NoError(t, err)
-				require.Equal(t, power.On, state)
+				require.ErrorIs(t, err, tt.want)
+				require.True(t, cluster.Machine("ncn-w002").IsUp())
+				require.Equal(t, boot, cluster.Machine("ncn-w002").BootID())
 			})
 		})
 	}
