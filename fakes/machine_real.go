@@ -26,6 +26,13 @@ func (m machineInternals) ConnectHardware(exec lifecycle.Runner, bmc power.Contr
 	m.hardware = &realHardware{Exec: exec, Power: bmc}
 }
 
+// SetCmdline replaces the kernel command line, until the next network boot.
+func (m machineInternals) SetCmdline(params string) {
+	m.cluster.mu.Lock()
+	defer m.cluster.mu.Unlock()
+	m.cmdline = params
+}
+
 // ReportUp records that the hardware has booted with the kernel command line params, and that
 // cloud-init has finished. installed is true if this boot installed the operating system.
 func (m machineInternals) ReportUp(bootID, params string, installed bool) {

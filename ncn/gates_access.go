@@ -43,6 +43,8 @@ func (s *Site) checkLogin(ctx context.Context, node lifecycle.Node) error {
 		return err
 	case id.Unprivileged:
 		return newNotRootError()
+	case node.Role == lifecycle.Standalone:
+		return cmp.Or(m.CheckXNameAndUUID(id), m.CheckHasNoOtherName(ctx, id))
 	case m.HasXName() || isNil(s.Kube) || !node.Role.InKubernetes():
 		return m.CheckXNameAndUUID(id)
 	}

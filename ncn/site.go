@@ -138,8 +138,8 @@ type Site struct {
 	// Actor is recorded as the user who submits and controls jobs.
 	Actor string
 
-	// LocalNode is the node that this program runs on: see [Site.CheckNotLocal]. Default: the host
-	// name, which may be wrong in a container.
+	// LocalNode is the node that this program runs on: see [Site.CheckNotLocal]. Default: the node
+	// with this machine's host name, address or boot ID.
 	LocalNode string
 
 	// SettleTime is how long a node stays off during a restart. It must then stay up 6 times as

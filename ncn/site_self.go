@@ -13,6 +13,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/etcd"
 	"github.com/ncnkit/lifecycle/journal"
+	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 )
 
 // checkNotJournalMember blocks the disruption of a node that hosts a journal server. If a second
@@ -98,6 +99,23 @@ func shortHostname(host string) string {
 // first, then stops with this error and stays open.
 func (s *Site) CheckNotLocal(op Op, node string) error {
 	if !op.has(stopsNode) || !s.isLocal(node) {
+		return nil
+	}
+	return lifecycle.Precondition.Errorf("%w", &SelfTargetError{node})
+}
+
+// checkNotOwnMachine recognizes this program's machine by its boot ID, unless Site.LocalNode or the
+// host name identifies it. A node that shares the boot ID but has another host name may be a
+// container. It can be maintained, but never shows a new boot.
+func (s *Site) checkNotOwnMachine(op Op, node string, id machine.Identity) error {
+	if !op.has(stopsNode) || !id.HasResponded() || s.LocalNode != "" || s.isLocal(node) {
+		return nil
+	}
+
+	boot, _ := os.ReadFile("/proc/sys/kernel/random/boot_id") // only Linux has it, and all nodes run Linux
+	hostname, _ := os.Hostname()
+	mayBeContainer := op == OpMaintain && id.Hostname != hostname
+	if id.Boot != strings.TrimSpace(string(boot)) || mayBeContainer {
 		return nil
 	}
 	return lifecycle.Precondition.Errorf("%w", &SelfTargetError{node})

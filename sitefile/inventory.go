@@ -1,8 +1,10 @@
 package sitefile
 
 import (
+	"cmp"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/kube"
@@ -73,6 +75,24 @@ func (f *File) validateInventorySettings(errs *fieldErrors) {
 		case n.Role != lifecycle.Master && n.Role != lifecycle.Worker && n.Role != lifecycle.Standalone:
 			errs.add("nodes.%s.role must be master or worker, or standalone for a host outside Kubernetes", name)
 		}
+	}
+	f.checkDistinctAddresses(errs)
+}
+
+// checkDistinctAddresses finds a standalone host whose line was copied from another. The machine
+// that it was meant to name would never be patched.
+func (f *File) checkDistinctAddresses(errs *fieldErrors) {
+	owners := map[string]string{}
+	for _, name := range slices.Sorted(maps.Keys(f.Nodes)) {
+		n := f.Nodes[name]
+		if n.Role != lifecycle.Standalone {
+			continue
+		}
+		addr := strings.ToLower(cmp.Or(n.Addr, name))
+		if other, isTaken := owners[addr]; isTaken {
+			errs.add("nodes.%s has the same address as %s: give each host its own addr", name, other)
+		}
+		owners[addr] = name
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/advice"
+	"github.com/ncnkit/lifecycle/internal/jobscope"
 	"github.com/ncnkit/lifecycle/internal/printable"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -179,7 +180,7 @@ func (c *doctorCmd) runChecks(
 	}
 
 	checks := slices.Concat([]doctorCheck{inventory}, c.listServiceChecks(s, nodes), c.listNodeChecks(s, nodes))
-	runChecksConcurrently(ctx, checks, verdictForErrorKind)
+	runChecksConcurrently(jobscope.New(ctx), checks, verdictForErrorKind) // the logins compare their boot IDs
 	if s.NCN.Platform.Tests != nil && s.NCN.Credentials != nil {
 		checks = append(checks, checkSwitchPasswordExists(ctx, s))
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
 	"github.com/ncnkit/lifecycle/internal/sitetemplate"
 	"github.com/ncnkit/lifecycle/internal/test/level"
+	"github.com/ncnkit/lifecycle/internal/test/rig"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/csm"
 )
@@ -194,6 +195,7 @@ func TestSwitchPasswordIsReported(t *testing.T) {
 
 func TestDayOneOnPlainKubernetes(t *testing.T) {
 	l := startLab(t, lab.Config{Masters: 1, Workers: 2})
+	rig.HideCSM(l.Cluster())
 	home := useEmptyHome(t)
 	labSite := loadSite(t, l).File
 	homeFiles := map[string]string{

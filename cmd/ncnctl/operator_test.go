@@ -16,6 +16,7 @@ import (
 
 	"github.com/ncnkit/lifecycle/crus"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/test/rig"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/sitefile"
@@ -128,7 +129,7 @@ func onPlainCluster(t *testing.T, layout fakes.Layout, test func(operator)) {
 		cluster := fakes.NewCluster(t, layout)
 		test(operator{cluster, t, &ncn.Site{
 			Inventory: kube.Inventory{API: cluster.Kube()},
-			Exec:      cluster.Exec(),
+			Exec:      rig.PlainSite(cluster).Exec,
 			Kube:      cluster.Kube(),
 			Journal:   cluster.Journal(),
 			Actions: []ncn.Action{{

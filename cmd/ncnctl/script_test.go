@@ -22,6 +22,7 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/lab"
 	"github.com/ncnkit/lifecycle/internal/test/level"
+	"github.com/ncnkit/lifecycle/internal/test/rig"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/sitefile"
@@ -277,6 +278,8 @@ func callControlAPI(ts *testscript.TestScript, _ bool, args []string) {
 // stripCrayServices implements "plainsite [FILE]": it removes Cray services, credentials, BMCs and
 // backups from site.yaml, and appends FILE.
 func stripCrayServices(ts *testscript.TestScript, _ bool, args []string) {
+	rig.HideCSM(labOf(ts).Cluster())
+
 	var f sitefile.File
 	ts.Check(yaml.Unmarshal([]byte(ts.ReadFile("site.yaml")), &f))
 	for name, n := range f.Nodes {

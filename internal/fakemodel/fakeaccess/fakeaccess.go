@@ -134,6 +134,7 @@ type Machine interface {
 	ConnectHardware(exec lifecycle.Runner, bmc power.Controller)
 	ReportDown()
 	ReportUp(bootID, params string, installed bool)
+	SetCmdline(params string)
 }
 
 // BootStore has the operations of the boot script service's HTTP API.

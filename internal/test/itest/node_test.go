@@ -187,6 +187,7 @@ func (n *node) configureSite(t *testing.T) {
 	}
 	n.cluster.Kubernetes().ChangeNode("ncn-w001", func(node *kube.Node) { node.BootID = bootID(t) })
 
+	n.site.LocalNode = "controller" // the node has this machine's boot ID
 	n.site.Inventory = n
 	n.site.Exec = withFakeS3{node: n.exec, fake: n.cluster.Exec()}
 	n.site.PollInterval = 20 * time.Millisecond

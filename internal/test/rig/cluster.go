@@ -1,13 +1,17 @@
 package rig
 
 import (
+	"context"
+	"regexp"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/memkube"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -68,9 +72,34 @@ func CountCalls(cluster *fakes.Cluster, op fakes.Op, detail string) int {
 	return n
 }
 
-// PlainSite returns a site without CSM services, BMCs or an etcd client.
+// PlainSite returns a site without CSM services, BMCs or an etcd client. The nodes of a CSM cluster
+// pass for ordinary ones there.
 func PlainSite(cluster *fakes.Cluster) *ncn.Site {
-	return &ncn.Site{Inventory: cluster, Exec: cluster.Exec(), Kube: cluster.Kube(), Journal: cluster.Journal()}
+	return &ncn.Site{
+		Inventory: cluster, Exec: WithoutCmdline{cluster.Exec()}, Kube: cluster.Kube(), Journal: cluster.Journal(),
+	}
+}
+
+// HideCSM makes the nodes of a CSM cluster pass for ordinary ones, where a test cannot wrap the
+// site's runner.
+func HideCSM(cluster *fakes.Cluster) {
+	for _, m := range cluster.Machines() {
+		fakeaccess.MachineOf(m).SetCmdline("quiet")
+	}
+}
+
+// WithoutCmdline hides the kernel command line, by which a site without CSM recognizes a CSM node.
+type WithoutCmdline struct{ lifecycle.Runner }
+
+var cmdlineField = regexp.MustCompile(`(?m)^cmdline .*$`)
+
+// Run implements [lifecycle.Runner].
+func (w WithoutCmdline) Run(ctx context.Context, n lifecycle.Node, c lifecycle.Command) (lifecycle.Result, error) {
+	out, err := w.Runner.Run(ctx, n, c)
+	if c.Name == "ncn.inspect" {
+		out.Stdout = cmdlineField.ReplaceAll(out.Stdout, []byte("cmdline quiet"))
+	}
+	return out, err
 }
 
 // ReadFile returns the contents of a file on a node.

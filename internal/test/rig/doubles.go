@@ -103,6 +103,19 @@ type WithoutUUID struct{ power.Controller }
 
 func (WithoutUUID) SystemUUID(context.Context, power.BMC) (string, error) { return "", nil }
 
+// AliasRunner sends the commands for the host Alias to the machine of the host Of.
+type AliasRunner struct {
+	lifecycle.Runner
+	Alias, Of string
+}
+
+func (a AliasRunner) Run(ctx context.Context, n lifecycle.Node, c lifecycle.Command) (lifecycle.Result, error) {
+	if n.Name == a.Alias {
+		n = lifecycle.Node{Name: a.Of, Role: n.Role}
+	}
+	return a.Runner.Run(ctx, n, c)
+}
+
 // JumpingRunner reports a machine as its SSH jump host.
 type JumpingRunner struct {
 	lifecycle.Runner

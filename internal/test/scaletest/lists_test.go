@@ -16,6 +16,7 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/memkube"
 	"github.com/ncnkit/lifecycle/internal/test/level"
+	"github.com/ncnkit/lifecycle/internal/test/rig"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -68,7 +69,8 @@ func newCountedSite(t *testing.T, s scenario, workers int) *countedSite {
 	if s.site == bareSite {
 		site = &ncn.Site{
 			Inventory: kube.Inventory{API: counted.api, Overrides: byName},
-			Kube:      counted.api, Exec: site.Exec, Power: site.Power, Journal: site.Journal,
+			Kube:      counted.api, Power: site.Power, Journal: site.Journal,
+			Exec: rig.WithoutCmdline{Runner: site.Exec},
 		}
 	}
 	if s.op == ncn.OpMaintain {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -36,6 +37,7 @@ type Identity struct {
 
 	Unprivileged bool   // commands do not run as root
 	KubeletPath  string // a file or cgroup that shows that it has joined a cluster, or ""
+	IsCSM        bool   // the kernel command line is that of a CSM node
 
 	// These fields describe the connection that carried the report.
 	HostKey   string // in authorized_keys form
@@ -99,6 +101,7 @@ func ErrReachableAgain() error {
 // Inspect returns the identity of whichever machine responds at the node's address.
 func (m Machine) Inspect(ctx context.Context) (Identity, error) {
 	id, err := m.ReadIdentityWithCommand(ctx, m.InspectCommand())
+	m.recordName(ctx, id)
 	return id, m.addAdviceToError(err)
 }
 
@@ -124,9 +127,16 @@ func (m Machine) ReadIdentityWithCommand(ctx context.Context, cmd lifecycle.Comm
 	if m.ReadCmdline != nil {
 		id.Booted = m.ReadCmdline(m.Node, cmdline)
 	}
+	id.IsCSM = slices.ContainsFunc(strings.Fields(cmdline), isCSMParameter)
 	id.HostKey = out.HostKey
 	id.Certified = out.HostCertified
 	return id.withoutUnsafeValues(m.Node.Name), err
+}
+
+// isCSMParameter reports whether only CSM's nodes have the kernel parameter. A boot from disk drops
+// metal.server, but keeps root (metal-provision, install_grub2 in metal-lib.sh).
+func isCSMParameter(param string) bool {
+	return strings.HasPrefix(param, "metal.server=") || param == "root=live:LABEL=SQFSRAID"
 }
 
 // withoutUnsafeValues clears an unsafe image or backup name, so that it is treated as unknown.

@@ -249,5 +249,6 @@ func (p *program) handleScript(command string, status int) {
 
 // removeCSM replaces the site with one that has no Cray services.
 func (p *program) removeCSM() {
-	p.Site = &ncn.Site{Inventory: p.Cluster, Exec: p.Exec(), Kube: p.Kube(), Power: p.Power(), Journal: p.Journal()}
+	p.Site = rig.PlainSite(p.Cluster)
+	p.Site.Power = p.Power()
 }

@@ -69,7 +69,7 @@ func countLists(
 		api.API = f.Kube()
 		site := &ncn.Site{
 			Inventory: kube.Inventory{API: api, Overrides: withBMCs},
-			Exec:      f.Exec(), Kube: api, Power: f.Power(), Journal: f.Journal(),
+			Exec:      rig.PlainSite(f.Cluster).Exec, Kube: api, Power: f.Power(), Journal: f.Journal(),
 		}
 		require.NoError(t, do(t.Context(), site, names))
 	})

@@ -111,7 +111,7 @@ func TestControlPlaneIsNotHealthyWithoutEvidence(t *testing.T) {
 
 				// A master without an etcd unit is healthy only if etcd runs elsewhere.
 				cluster.site.Kube = cluster.Kube()
-				cluster.site.Exec = withoutEtcdUnit{cluster.Exec()}
+				cluster.site.Exec = withoutEtcdUnit{cluster.site.Exec}
 				require.ErrorIs(t, ncn.Reboot(t.Context(), cluster.site.Host("ncn-m001")), tt.wantErr)
 				require.ElementsMatch(t, tt.wantRebooted, cluster.listRebooted())
 			})
