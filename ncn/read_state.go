@@ -54,12 +54,24 @@ func (t target) checkReachability(spec Spec, demand nodeDemand, seen observation
 		return seen.nodeErr
 	case t.node.Role == lifecycle.Standalone && !seen.state().isOff():
 		return t.refuseUninspectedHost(spec.Op, seen.nodeErr)
+	case spec.Op.servicesNode() && seen.isRunning && seen.state().rebootKeepsSystem():
+		return t.refuseRunningNode(seen.nodeErr)
 	case !spec.Op.switchesPower(): // An action may repair the node from outside.
 		return nil
 	case t.method.NoBMC:
 		return seen.nodeErr
 	}
 	return seen.powerErr
+}
+
+// refuseRunningNode returns the error for a node that works in its cluster, but allows no login.
+// The fault may be a proxy's, and then the run could not verify the node and return it to service.
+func (t target) refuseRunningNode(loginErr error) error {
+	if t.method.NoBMC {
+		return loginErr
+	}
+	return lifecycle.Precondition.Errorf("the node is up in the cluster, but the login fails (%s); repair the "+
+		"connection or, if sshd hangs, drain the node and use power cycle", lifecycle.CauseText(loginErr))
 }
 
 // errNeedsForce is the cause of the refusal to power off a standalone host that is unreachable.

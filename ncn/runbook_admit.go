@@ -355,7 +355,11 @@ func (o orderSteps) waitForOldSystemStep(restart *boot.Restart) lifecycle.Step {
 
 			err := o.waitFor(ctx, "the old system of "+o.node.Name, "no response", timeout, o.pollInstalledSystem)
 			if errors.Is(err, lifecycle.Timeout) {
-				return lifecycle.Precondition.Errorf("the node is unreachable; %s", advice)
+				if _, loginErr := o.machine.Inspect(ctx); loginErr != nil {
+					return lifecycle.Precondition.Errorf("the node is unreachable (%s); %s",
+						lifecycle.CauseText(loginErr), advice)
+				}
+				return lifecycle.Precondition.Errorf("the node does not run its old system; %s", advice)
 			}
 			return err
 		},

@@ -39,7 +39,8 @@ type observation struct {
 	isForeign bool
 	power     power.State
 	isListed  bool // the cluster reports the node as running, or cannot be queried
-	isInUse   bool // likewise for a partially rebuilt node, which must also be uncordoned
+	isRunning bool // like isListed, but false if the cluster cannot be queried
+	isInUse   bool // like isListed for a partially rebuilt node, which must also be uncordoned
 	next      BootSettings
 	files     *files.State
 
@@ -91,6 +92,7 @@ func (pr prober) probe(ctx context.Context) (seen observation) {
 			seen.isListed, err = pr.isListedAsRunning(ctx, seen.filesOrOnNode().Last.Kube)
 			return err
 		})
+		seen.isRunning = seen.isListed && err == nil
 		seen.isListed = seen.isListed || err != nil
 	}
 

@@ -204,9 +204,9 @@ func (r *Restart) inspectNewBoot(ctx context.Context) (id machine.Identity, why 
 	case errors.Is(err, lifecycle.Denied) && r.HostKey.Source == HostKeyAnnounced:
 		return id, "the host key is not the announced one", nil
 	case errors.Is(err, lifecycle.Unauthenticated):
-		return id, "SSH login is not possible yet", nil
+		return id, "SSH login is not possible yet: " + lifecycle.CauseText(err), nil
 	case errors.Is(err, lifecycle.Unavailable), errors.Is(err, lifecycle.Unknown):
-		return id, "SSH is not responding", nil
+		return id, "SSH is not responding: " + lifecycle.CauseText(err), nil
 	case errors.As(err, new(*lifecycle.ExitError)):
 		return id, "not ready for commands", nil
 	case err != nil:

@@ -27,7 +27,7 @@ func (c Cluster) probeNode(ctx context.Context, node lifecycle.Node) (m Machine,
 func whyNotUp(m Machine, err error) string {
 	switch {
 	case errors.Is(err, lifecycle.Unavailable):
-		return "no response"
+		return "no response: " + lifecycle.CauseText(err)
 	case err != nil:
 		return err.Error()
 	case m.Stopping:
@@ -119,10 +119,11 @@ func (c Cluster) listEtcdMembers(ctx context.Context, masters []lifecycle.Node) 
 			if step.IsRunnerFailure(err) {
 				return nil, err
 			}
-			isUnreachable := err != nil
 			switch {
-			case isUnreachable || machine.EtcdStopped:
-				reason = "the node is unreachable, or etcd.service does not run"
+			case err != nil:
+				reason = "the node is unreachable: " + lifecycle.CauseText(err)
+			case machine.EtcdStopped:
+				reason = "etcd.service does not run"
 			case len(names) > 1 && !machine.EtcdRuns && !plane.showsEtcdOn(name):
 				reason = "the node shows no sign of etcd; " + adviceIfElsewhere
 			}
