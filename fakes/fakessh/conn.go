@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"io"
 	"net"
 	"slices"
 
@@ -22,6 +23,8 @@ type conn struct {
 	raw     net.Conn
 	boot    machineBoot     // ends when the machine goes down
 	alive   context.Context // ends when the connection or boot does
+
+	hasRejectedKey bool
 }
 
 // serveConn speaks SSH on an accepted connection until it ends.
@@ -39,6 +42,13 @@ func (s *Server) serveConn(node string, raw net.Conn) {
 		return
 	}
 
+	from := newSource(boot, remote)
+	if s.penalties.isBanned(from) {
+		s.reportEvent(Event{Type: Refused, Node: node, Remote: remote})
+		_, _ = io.WriteString(raw, "Not allowed at this time\r\n")
+		return
+	}
+
 	defer context.AfterFunc(boot.ctx, func() { _ = raw.Close() })()
 	s.reportEvent(Event{Type: Connected, Node: node, Remote: remote})
 	defer s.reportEvent(Event{Type: Closed, Node: node, Remote: remote})
@@ -50,6 +60,9 @@ func (s *Server) serveConn(node string, raw net.Conn) {
 	}
 	sc, channels, requests, err := ssh.NewServerConn(raw, config)
 	if err != nil {
+		if c.hasRejectedKey {
+			s.penalties.addFailedLogin(from)
+		}
 		return
 	}
 
@@ -71,7 +84,7 @@ func (c *conn) serverConfig() (*ssh.ServerConfig, error) {
 	}
 
 	config := &ssh.ServerConfig{
-		ServerVersion: "SSH-2.0-OpenSSH_9.2p1 fakessh",
+		ServerVersion: "SSH-2.0-OpenSSH_10.0p2 fakessh",
 		// sshd refuses six keys by default (sshd_config(5)). Package ssh allows twice this number.
 		MaxAuthTries: 3,
 		PublicKeyCallback: func(meta ssh.ConnMetadata, key ssh.PublicKey) (*ssh.Permissions, error) {
@@ -80,6 +93,7 @@ func (c *conn) serverConfig() (*ssh.ServerConfig, error) {
 				c.server.reportEvent(Event{
 					Type: Auth, Node: c.node, Remote: c.remote, User: meta.User(), Key: ssh.FingerprintSHA256(key),
 				})
+				c.hasRejectedKey = true
 				return nil, errors.New("unknown key")
 			}
 			return &ssh.Permissions{Extensions: map[string]string{"key": ssh.FingerprintSHA256(key)}}, nil

@@ -8,7 +8,7 @@ type EventType string
 // The event types.
 const (
 	Connected EventType = "connected" // a connection was accepted
-	Refused   EventType = "refused"   // a connection was closed at once: the machine is down
+	Refused   EventType = "refused"   // a connection was closed at once: the machine is down, or bans the client
 	Auth      EventType = "auth"      // a client tried to log in
 	Exec      EventType = "exec"      // an exec request arrived
 	Exit      EventType = "exit"      // a command ended, or its connection was cut

@@ -64,7 +64,8 @@ const (
 //     UUID. systemctl accepts all units. perl runs only one program, which checks whether a device
 //     is in use.
 //   - Users: everybody is root, and permissions are recorded but not checked.
-//   - SSH: no terminals, subsystems, forwarding, agent or environment; exec requests only.
+//   - SSH: no terminals, subsystems, forwarding, agent or environment; exec requests only. Of the
+//     PerSourcePenalties, only that for failed logins applies: four ban an address for 20 s.
 //   - Memory, load and time: commands use none, except sleep, which takes at most 5 ms.
 //   - [fakes.Cluster.DelayEffect] and [fakes.Cluster.ServeStale] do not work for commands.
 type Server struct {
@@ -73,6 +74,8 @@ type Server struct {
 	stop  context.CancelFunc
 	addrs map[string]string
 	procs *processTable
+
+	penalties penalties
 
 	eventMu sync.Mutex // held while OnEvent is called
 

@@ -113,7 +113,7 @@ func (j *jumpHost) dialTarget(ctx context.Context, address string) (net.Conn, er
 	case refused && refusal.Reason == ssh.Prohibited:
 		return nil, lifecycle.Invalid.Errorf("jump host %s does not forward to %s: %w; see AllowTcpForwarding and "+
 			"PermitOpen in its sshd_config", j.node.Addr, address, err)
-	case kind == lifecycle.Unauthenticated:
+	case kind == lifecycle.Unauthenticated && !errors.Is(err, errTurnedAway): // that refusal ends by itself
 		return nil, lifecycle.Invalid.Errorf("jump host %s; if it needs a password, log in to it with ControlMaster "+
 			"and ControlPersist, and replace ProxyJump with `ProxyCommand ssh -W %%h:%%p HOST`", err.Error())
 	case kind == lifecycle.Denied || kind == lifecycle.Invalid:

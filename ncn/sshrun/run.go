@@ -26,7 +26,7 @@ import (
 //   - [lifecycle.Denied]: the host key is not trusted.
 //   - [lifecycle.Unauthenticated]: the host rejected the login, or the login ended without running
 //     the script, as with nologin, a forced command or a refusal by sudo. The error quotes what the
-//     login printed.
+//     login printed. It is also the kind if sshd turns the connection away, as after failed logins.
 //   - [lifecycle.Unavailable]: the node is unreachable, or its SSH server did not start the
 //     command.
 //   - [lifecycle.Canceled] or [lifecycle.Timeout]: ctx ended before the command was sent.
