@@ -10,6 +10,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
 	"github.com/ncnkit/lifecycle/internal/test/rig"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/power"
@@ -63,4 +64,12 @@ func TestRebootDoesNotEraseAnArmedCSMNode(t *testing.T) {
 			})
 		}
 	}
+}
+
+func TestCSMNodeWithAnotherRootLabelIsRecognized(t *testing.T) {
+	rig.Run(t, rig.KubeadmLayout(), func(t *testing.T, f *rig.Fixture) {
+		fakeaccess.MachineOf(f.Machine("worker2")).SetCmdline("metal.server=http://pit/rootfs root=live:LABEL=OTHER")
+
+		require.ErrorContains(t, ncn.Reboot(t.Context(), f.Site.Host("worker2")), "this is a CSM node")
+	})
 }

@@ -149,6 +149,22 @@ func TestOwnBMCWithoutUUID(t *testing.T) {
 		require.NoError(t, n.RunOp(ncn.Reboot, acceptOutlet()))
 	})
 
+	onCluster("a wiped node cannot prove it, even if disarmed", func(t *testing.T, n *rig.NodeFixture) {
+		n.MustRunOps(ncn.PreRebuild, ncn.Backup, ncn.Drain)
+		require.NoError(t, n.RunOp(ncn.Wipe, acceptOutlet()))
+		n.MustRunOps(ncn.Disarm)
+
+		require.ErrorContains(t, n.RunOp(ncn.Reboot), "outlet")
+	})
+
+	onCluster("an armed node gets no shutdown that could prove it", func(t *testing.T, n *rig.NodeFixture) {
+		n.MustRunOps(ncn.PreRebuild, ncn.Backup, ncn.Drain)
+		rig.ArmByHand(t, n.Cluster, node)
+
+		require.Error(t, n.RunOp(ncn.Reboot))
+		require.Zero(t, countStopCommands(n.Cluster))
+	})
+
 	onCluster("force needs no proof", func(t *testing.T, n *rig.NodeFixture) {
 		n.MustRunOps(ncn.Drain)
 		rig.ArmByHand(t, n.Cluster, node)
