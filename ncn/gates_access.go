@@ -6,6 +6,7 @@ import (
 	"errors"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/jobscope"
 	"github.com/ncnkit/lifecycle/internal/workload"
 	"github.com/ncnkit/lifecycle/ncn/internal/boot"
 	"github.com/ncnkit/lifecycle/power"
@@ -43,8 +44,6 @@ func (s *Site) checkLogin(ctx context.Context, node lifecycle.Node) error {
 		return err
 	case id.Unprivileged:
 		return newNotRootError()
-	case node.Role == lifecycle.Standalone:
-		return cmp.Or(m.CheckXNameAndUUID(id), m.CheckHasNoOtherName(ctx, id))
 	case m.HasXName() || isNil(s.Kube) || !node.Role.InKubernetes():
 		return m.CheckXNameAndUUID(id)
 	}
@@ -97,6 +96,32 @@ func (s *Site) isReportedNotReady(ctx context.Context, node lifecycle.Node) bool
 	}
 	isReady, _ := known.Ready()
 	return !isReady
+}
+
+// CheckDistinctHosts returns nil unless two standalone hosts report the same boot ID and hostname,
+// and so are one machine. It ignores hosts that allow no login, and changes nothing.
+//
+// Errors: Precondition, Invalid, and the inventory's errors.
+func (s *Site) CheckDistinctHosts(ctx context.Context) error {
+	if err := s.requireTransports(viaInventory, viaExec); err != nil {
+		return lifecycle.Wrap(err, "")
+	}
+	nodes, err := s.Inventory.Nodes(ctx)
+	if err != nil {
+		return lifecycle.Wrap(err, "")
+	}
+
+	ctx = jobscope.New(ctx)
+	return cmp.Or(mapParallel(nodes, func(node lifecycle.Node) error {
+		if node.Role != lifecycle.Standalone {
+			return nil
+		}
+		return lifecycle.Wrap(callWithTimeout(ctx, func(ctx context.Context) error {
+			m := s.newMachine(node)
+			id, _ := m.Inspect(ctx) // CheckLogin reports the error.
+			return m.CheckHasNoOtherName(ctx, id)
+		}), node.Name)
+	})...)
 }
 
 // CheckBMC returns nil if the node's BMC is reachable and not locked. It changes nothing.

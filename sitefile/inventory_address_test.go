@@ -20,7 +20,8 @@ func TestStandaloneHostsNeedDistinctAddresses(t *testing.T) {
 
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			text := "cluster: web\ninventory: file\njournal: journal\nnodes:\n" +
+			text := "cluster: web\ninventory: file\njournal: journal\n" +
+				"ssh: {key: id, knownHosts: known_hosts}\nnodes:\n" +
 				"  web-a: {role: standalone, addr: " + tt.first + "}\n" +
 				"  web-b: {role: standalone, addr: " + tt.second + "}\n"
 

@@ -12,7 +12,6 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/advice"
-	"github.com/ncnkit/lifecycle/internal/jobscope"
 	"github.com/ncnkit/lifecycle/internal/printable"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -180,7 +179,12 @@ func (c *doctorCmd) runChecks(
 	}
 
 	checks := slices.Concat([]doctorCheck{inventory}, c.listServiceChecks(s, nodes), c.listNodeChecks(s, nodes))
-	runChecksConcurrently(jobscope.New(ctx), checks, verdictForErrorKind) // the logins compare their boot IDs
+	runChecksConcurrently(ctx, checks, verdictForErrorKind)
+	if err := s.NCN.CheckDistinctHosts(ctx); errors.Is(err, lifecycle.Precondition) { // other errors show above
+		checks = append(checks, doctorCheck{
+			Name: "addresses", Field: "nodes", Status: string(lifecycle.Precondition), Reason: err.Error(), err: err,
+		})
+	}
 	if s.NCN.Platform.Tests != nil && s.NCN.Credentials != nil {
 		checks = append(checks, checkSwitchPasswordExists(ctx, s))
 	}

@@ -4,12 +4,12 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/platformsign"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
@@ -37,7 +37,7 @@ type Identity struct {
 
 	Unprivileged bool   // commands do not run as root
 	KubeletPath  string // a file or cgroup that shows that it has joined a cluster, or ""
-	IsCSM        bool   // the kernel command line is that of a CSM node
+	Platform     string // the platform that the kernel command line reveals, or ""
 
 	// These fields describe the connection that carried the report.
 	HostKey   string // in authorized_keys form
@@ -127,16 +127,10 @@ func (m Machine) ReadIdentityWithCommand(ctx context.Context, cmd lifecycle.Comm
 	if m.ReadCmdline != nil {
 		id.Booted = m.ReadCmdline(m.Node, cmdline)
 	}
-	id.IsCSM = slices.ContainsFunc(strings.Fields(cmdline), isCSMParameter)
+	id.Platform = platformsign.Detect(cmdline)
 	id.HostKey = out.HostKey
 	id.Certified = out.HostCertified
 	return id.withoutUnsafeValues(m.Node.Name), err
-}
-
-// isCSMParameter reports whether only CSM's nodes have the kernel parameter. A boot from disk drops
-// metal.server, but keeps root (metal-provision, install_grub2 in metal-lib.sh).
-func isCSMParameter(param string) bool {
-	return strings.HasPrefix(param, "metal.server=") || param == "root=live:LABEL=SQFSRAID"
 }
 
 // withoutUnsafeValues clears an unsafe image or backup name, so that it is treated as unknown.

@@ -19,7 +19,7 @@ import (
 // As with Kubespray, a worker runs the third etcd member from etcd.service.
 func TestWorkerThatRunsEtcdIsNotRebootedWhileAnotherMemberIsDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := fakes.New(fakes.Layout{Masters: 3, Workers: 3})
+		cluster := fakes.NewCluster(t, fakes.Layout{Masters: 3, Workers: 3})
 		nodes, err := cluster.Nodes(t.Context())
 		require.NoError(t, err)
 		nodes[slices.IndexFunc(nodes, func(n lifecycle.Node) bool { return n.Name == "ncn-m003" })].Role = ncn.Worker

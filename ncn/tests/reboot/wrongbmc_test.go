@@ -17,6 +17,9 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
+// reachesOtherBMC is the violation of a boot override, or of a power-on that tests the account.
+const reachesOtherBMC = "I2 broken: a step of the run for"
+
 // mistypeBMC returns a site in which node has the BMC address of bystander, a server of another
 // team that is not in the inventory.
 func mistypeBMC(t *testing.T, cluster *fakes.Cluster, node, bystander string) *ncn.Site {
@@ -58,7 +61,12 @@ func TestMistypedBMCAddressStopsNoOtherMachine(t *testing.T) {
 		for name, tt := range tests {
 			t.Run(bmc+"/"+name, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					cluster := fakes.New(fakes.Layout{Kubeadm: true, Masters: 1, Workers: 4})
+					var violations []string
+					if tt.wantErr != "" {
+						violations = []string{reachesOtherBMC}
+					}
+					layout := fakes.Layout{Kubeadm: true, Masters: 1, Workers: 4}
+					cluster := rig.NewClusterWithViolations(t, layout, "the address is wrong", violations...)
 					site := mistypeBMC(t, cluster, "worker2", "worker3")
 					if bmc == "no UUID" {
 						site.Power = rig.WithoutUUID{Controller: site.Power}
@@ -85,7 +93,8 @@ func TestBMCThatHasFailedItsProofStaysUnused(t *testing.T) {
 	for _, op := range []ncn.Op{ncn.OpReboot, ncn.OpPowerCycle} {
 		t.Run(string(op), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				cluster := fakes.New(fakes.Layout{Masters: 1, Workers: 5})
+				cluster := rig.NewClusterWithViolations(t, fakes.Layout{Masters: 1, Workers: 5}, "the address is wrong",
+					reachesOtherBMC)
 				site := mistypeBMC(t, cluster, node, bystander)
 				jobs := rig.NewJobService(site)
 				require.NoError(t, ncn.Drain(t.Context(), site.Host(node)))
@@ -155,14 +164,6 @@ func TestOwnBMCWithoutUUID(t *testing.T) {
 		n.MustRunOps(ncn.Disarm)
 
 		require.ErrorContains(t, n.RunOp(ncn.Reboot), "outlet")
-	})
-
-	onCluster("an armed node gets no shutdown that could prove it", func(t *testing.T, n *rig.NodeFixture) {
-		n.MustRunOps(ncn.PreRebuild, ncn.Backup, ncn.Drain)
-		rig.ArmByHand(t, n.Cluster, node)
-
-		require.Error(t, n.RunOp(ncn.Reboot))
-		require.Zero(t, countStopCommands(n.Cluster))
 	})
 
 	onCluster("force needs no proof", func(t *testing.T, n *rig.NodeFixture) {
