@@ -118,16 +118,8 @@ func (c *Cluster) simulateScript(
 		m.setServiceEnabled(etcdUnit, false)
 	case "ncn.etcd-restart":
 		return m.restartEtcdWithoutData(cmd.Args, stderr)
-	case "ncn.reboot":
-		if cmd.Args[0] == m.bootID {
-			m.checkMayStop(call.ctx, "is rebooted")
-			m.scheduleReboot()
-		}
-	case "ncn.poweroff":
-		if cmd.Args[0] == m.bootID {
-			m.checkMayStop(call.ctx, "is shut down")
-			m.schedulePowerOff()
-		}
+	case "ncn.reboot", "ncn.poweroff":
+		return m.runShutdownScript(call, cmd.Args, stderr)
 	case "ncn.reboot-required":
 		if m.files["/run/reboot-required"] == nil {
 			return &exitError{1}

@@ -171,13 +171,31 @@ func (s unitState) printServiceProperties(w io.Writer) {
 }
 
 // SetShutdownInhibitor makes a program block the machine's shutdown, as apt does while it installs
-// packages. An empty name removes the block, and so does a boot. As with systemd 252, root can
-// reboot the machine regardless.
+// packages. An empty name removes the block, and so does a boot. As with systemd 257, the reboot
+// and poweroff commands of ncn fail unless they override it.
 func (m *Machine) SetShutdownInhibitor(program string) {
 	m.cluster.mu.Lock()
 	defer m.cluster.mu.Unlock()
 	m.cluster.clock.RunDueTimers()
 	m.inhibitor = program
+}
+
+// runShutdownScript simulates reboot.sh and poweroff.sh. The refusal is that of systemd 257
+// (verify_shutdown_creds in logind-dbus.c).
+func (m *Machine) runShutdownScript(call *Call, args []string, stderr io.Writer) error {
+	switch {
+	case args[0] != m.bootID:
+	case m.inhibitor != "" && !slices.Contains(args[1:], "true"):
+		fmt.Fprintln(stderr, "Access denied due to active block inhibitor")
+		return &exitError{1}
+	case call.Name == "ncn.reboot":
+		m.checkMayStop(call.ctx, "is rebooted")
+		m.scheduleReboot()
+	default:
+		m.checkMayStop(call.ctx, "is shut down")
+		m.schedulePowerOff()
+	}
+	return nil
 }
 
 // printInhibitors simulates inhibitors.sh (org.freedesktop.login1(5), ListInhibitors).

@@ -14,7 +14,7 @@ import (
 const checkInhibitors = "inhibitors"
 
 // inhibitorsCheck returns the check that no program, such as apt, has asked logind to block a
-// shutdown. Without a terminal, systemctl lets root reboot despite such a request.
+// shutdown. Before systemd 257, root can reboot despite such a request.
 func (s *Site) inhibitorsCheck() Check {
 	return Check{
 		Name: checkInhibitors, Waiver: Waivable, Timeout: s.Timeouts.stepTimeouts().ForServices(),

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strconv"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
@@ -37,6 +38,8 @@ type Restart struct {
 	Installer  Installer
 	SettleTime time.Duration // minimum time between off and on
 	Timeout    time.Duration // timeout for each wait
+
+	OverridesInhibitors bool // the reboot and poweroff commands interrupt programs that block a shutdown
 
 	// MayCutPower is called before cutting the power of a system that has ignored the shutdown
 	// request and is still running.
@@ -165,7 +168,7 @@ func (r *Restart) endBoot(ctx context.Context, script, boot string) error {
 	if err := lifecycle.BeginEffect(ctx); err != nil {
 		return err
 	}
-	err := r.Machine.RunScript(ctx, script, boot)
+	err := r.Machine.RunScript(ctx, script, boot, strconv.FormatBool(r.OverridesInhibitors))
 	var exit *lifecycle.ExitError
 	wasKilled := errors.As(err, &exit) && exit.Status > 128
 	if errors.Is(err, lifecycle.Unknown) || wasKilled {

@@ -116,3 +116,29 @@ func TestInhibitorThatStaysDefersOnlyItsHost(t *testing.T) {
 		})
 	}
 }
+
+func TestWaivingTheCheckRebootsAnInhibitedHost(t *testing.T) {
+	rig.Run(t, sshOnly(2), func(t *testing.T, f *rig.Fixture) {
+		f.Machine("host1").SetShutdownInhibitor("APT")
+
+		require.NoError(t, f.Reboot("host1", ncn.Waive("inhibitors", "apt hangs")))
+
+		require.Equal(t, []string{"host1"}, listRebooted(f))
+	})
+}
+
+func TestProgramThatStartsAfterTheLastCheckIsNotInterrupted(t *testing.T) {
+	rig.Run(t, sshOnly(2), func(t *testing.T, f *rig.Fixture) {
+		f.OnCall(func(call fakes.Call) error {
+			if call.Name == "ncn.reboot" {
+				f.Machine("host1").SetShutdownInhibitor("APT")
+			}
+			return nil
+		}, nil)
+
+		err := f.Reboot("host1")
+
+		require.ErrorContains(t, err, "block inhibitor")
+		require.Empty(t, listRebooted(f))
+	})
+}

@@ -1,7 +1,11 @@
 # Shuts this node down cleanly, unless it has rebooted or is already shutting down.
-# Argument: the ID of the boot to end.
+# Arguments: the ID of the boot to end; "true" to override inhibitors, which block even root since systemd 257.
 set -eu
 IFS= read -r boot
-if [ "$(cat /proc/sys/kernel/random/boot_id)" = "$boot" ] && [ "$(systemctl is-system-running || true)" != stopping ]; then
-  systemctl poweroff
-fi
+IFS= read -r override
+[ "$(cat /proc/sys/kernel/random/boot_id)" = "$boot" ] || exit 0
+# While a delay inhibitor, such as the kubelet's, holds up a shutdown, only logind knows of it, and refuses a second one.
+[ "$(busctl get-property org.freedesktop.login1 /org/freedesktop/login1 org.freedesktop.login1.Manager \
+  PreparingForShutdown 2>/dev/null)" != 'b true' ] || exit 0
+[ "$(systemctl is-system-running)" != stopping ] || exit 0
+if [ "$override" = true ]; then systemctl poweroff -i; else systemctl poweroff; fi

@@ -1,7 +1,13 @@
 # Reboots this node cleanly, unless it has already rebooted or is shutting down.
-# Argument: the ID of the boot to end.
+# Arguments: the ID of the boot to end; "true" to override inhibitors, which block even root since systemd 257.
 set -eu
 IFS= read -r boot
-if [ "$(cat /proc/sys/kernel/random/boot_id)" = "$boot" ] && [ "$(systemctl is-system-running || true)" != stopping ]; then
-  systemctl reboot
-fi
+IFS= read -r override
+[ "$(cat /proc/sys/kernel/random/boot_id)" = "$boot" ] || exit 0
+# While a delay inhibitor, such as the kubelet's, holds up a shutdown, only logind knows of it, and refuses a second one.
+[ "$(busctl get-property org.freedesktop.login1 /org/freedesktop/login1 org.freedesktop.login1.Manager \
+  PreparingForShutdown 2>/dev/null)" != 'b true' ] || exit 0
+[ "$(systemctl is-system-running)" != stopping ] || exit 0
+# A soft reboot would keep the kernel and the boot ID, and kexec would skip the firmware and its network boot.
+export SYSTEMCTL_SKIP_AUTO_SOFT_REBOOT=1 SYSTEMCTL_SKIP_AUTO_KEXEC=1
+if [ "$override" = true ]; then systemctl reboot -i; else systemctl reboot; fi

@@ -1,0 +1,71 @@
+package machine
+
+import (
+	"cmp"
+	"os/exec"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+// runWithStandIns runs a script whose PATH has only the given programs, so that nothing reaches
+// this machine's systemd. It returns the script's output and exit status.
+func runWithStandIns(t *testing.T, script, stdin string, programs map[string]string) (string, int) {
+	t.Helper()
+	bin := t.TempDir()
+	for name, text := range programs {
+		if text != "" {
+			writeFilesUnderRoot(t, bin, map[string]string{"/" + name: "#!/bin/sh\n" + text + "\n"})
+		}
+	}
+
+	cmd := exec.CommandContext(t.Context(), "/bin/sh", "-c", script)
+	cmd.Env = []string{"PATH=" + bin}
+	cmd.Stdin = strings.NewReader(stdin)
+	out, err := cmd.CombinedOutput()
+	require.NotNil(t, cmd.ProcessState, "%v", err)
+	return strings.TrimSpace(string(out)), cmd.ProcessState.ExitCode()
+}
+
+func TestShutdownScripts(t *testing.T) {
+	tests := map[string]struct {
+		args, state, busctl string
+		want                string // VERB is reboot or poweroff
+	}{
+		"running":           {busctl: "echo b false", want: "VERB"},
+		"degraded":          {state: "echo degraded; exit 1", busctl: "echo b false", want: "VERB"},
+		"no logind":         {busctl: "echo Failed to connect to bus >&2; exit 1", want: "VERB"},
+		"no busctl":         {want: "VERB"},
+		"waived inhibitors": {args: "boot1\ntrue\n", want: "VERB -i"},
+		"another boot":      {args: "boot0\ntrue\n"},
+		"stopping":          {state: "echo stopping; exit 1"},
+		"delayed shutdown":  {busctl: `[ "$5" = PreparingForShutdown ] && echo b true`},
+	}
+
+	for name, tt := range tests {
+		for _, verb := range []string{"reboot", "poweroff"} {
+			t.Run(verb+"/"+name, func(t *testing.T) {
+				state := cmp.Or(tt.state, "echo running")
+				programs := map[string]string{
+					"cat": "echo boot1", "busctl": tt.busctl,
+					"systemctl": `if [ $1 = is-system-running ]; then ` + state + `; else echo "$*"; fi`,
+				}
+
+				out, status := runWithStandIns(t, Scripts()["ncn."+verb], cmp.Or(tt.args, "boot1\nfalse\n"), programs)
+
+				require.Zero(t, status, out)
+				require.Equal(t, strings.ReplaceAll(tt.want, "VERB", verb), out)
+			})
+		}
+	}
+}
+
+// See logind_reboot in systemd's systemctl-logind.c.
+func TestRebootIsNeitherSoftNorKexec(t *testing.T) {
+	out, _ := runWithStandIns(t, Scripts()["ncn.reboot"], "boot1\nfalse\n", map[string]string{
+		"cat": "echo boot1", "systemctl": `echo "$1 $SYSTEMCTL_SKIP_AUTO_SOFT_REBOOT $SYSTEMCTL_SKIP_AUTO_KEXEC"`,
+	})
+
+	require.Equal(t, "reboot 1 1", out)
+}
