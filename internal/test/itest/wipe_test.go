@@ -129,7 +129,7 @@ func TestWipeLoopDevices(t *testing.T) {
 		require.Equal(t, 1, countEqual(calls, "sgdisk --zap-all "+v.dev), v.image)
 	}
 
-	synced := slices.Index(calls, "sync /var/lib/lifecycle/wiped /var/lib/lifecycle /var/lib")
+	synced := slices.Index(calls, "sync -d /var/lib/lifecycle/wiped /var/lib/lifecycle /var/lib")
 	require.GreaterOrEqual(t, synced, 0)
 	require.Less(t, synced, slices.IndexFunc(calls, func(s string) bool {
 		return strings.HasPrefix(s, "wipefs --all")

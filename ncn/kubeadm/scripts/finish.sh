@@ -11,6 +11,6 @@ if grep -qF "$key" "$flags"; then
 fi
 rm -f /run/lifecycle-kubeadm/join.json /run/lifecycle-kubeadm/output # left if join.sh was killed
 echo finished >"$dir/stage.new"
-sync "$flags" "$dir/stage.new"
+sync -d "$flags" "$dir/stage.new"
 mv "$dir/stage.new" "$dir/stage"
-sync "$dir"
+sync -d "$dir"

@@ -16,9 +16,9 @@ trap : HUP INT TERM PIPE # survive a lost connection, so that the result is reco
 
 record() {
   echo "$2" >"$dir/$1.new"
-  sync "$dir/$1.new"
+  sync -d "$dir/$1.new"
   mv "$dir/$1.new" "$dir/$1"
-  sync "$dir"
+  sync -d "$dir"
 }
 
 # The first boot may still be starting the container runtime, or installing kubeadm.

@@ -7,6 +7,6 @@ IFS= read -r image
 mark=/var/lib/lifecycle/files
 mkdir -p "${mark%/*}"
 printf '%s %s %s\n' "$stage" "$backup" "$image" >"$mark.new"
-sync "$mark.new"
+sync -d "$mark.new"
 mv -f "$mark.new" "$mark"
-sync "${mark%/*}" /var/lib
+sync -d "${mark%/*}" /var/lib

@@ -7,7 +7,7 @@ IFS= read -r source
 IFS= read -r type
 IFS= read -r options
 IFS= read -r entry
-add_entry() { printf '\n%s\n' "$entry" >>/etc/fstab; sync /etc/fstab; }
+add_entry() { printf '\n%s\n' "$entry" >>/etc/fstab; sync -d /etc/fstab; }
 if [ "$uuid" = - ]; then
   # Any access to the mount point can hang with its server, and then only SIGKILL ends it.
   bounded() { timeout -s KILL 60 "$@"; }

@@ -185,7 +185,7 @@ done
 
 # This mark identifies a node that was wiped but not reinstalled. It must survive a reset from the first write onward.
 mark=/var/lib/lifecycle/wiped
-mkdir -p "${mark%/*}" && printf '%s\n' "${dir##*/}" >"$mark" && sync "$mark" "${mark%/*}" /var/lib || {
+mkdir -p "${mark%/*}" && printf '%s\n' "${dir##*/}" >"$mark" && sync -d "$mark" "${mark%/*}" /var/lib || {
   [ -s "$mark" ] || rm -f "$mark" # an empty mark would make the intact node look wiped
   fail "$mark cannot be written: its file system is full or read-only (see df /var/lib); free some space, or repair it"
 }
