@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/runenv"
 )
 
 // escalationStep is one command, and the time to wait for its effect before the next step.
@@ -32,6 +33,7 @@ func (o options) escalationSteps(target State) []escalationStep {
 
 // driveToState brings a machine to target, and returns when the BMC has confirmed the state.
 func driveToState(ctx context.Context, ctl Controller, bmc BMC, target State, o options) error {
+	ctx = context.WithValue(ctx, runenv.AwaitsPowerOnKey{}, target == On)
 	return runWithPoller(ctx, ctl, bmc, o, func(ctx context.Context, p *poller) error {
 		e := escalation{poller: p, steps: o.escalationSteps(target), forceCheck: o.forceCheck}
 		for {

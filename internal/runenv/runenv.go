@@ -39,6 +39,10 @@ type ExecutionKey struct{}
 // use it to tell a pod that was skipped on purpose from one that was forgotten.
 type DrainPolicyKey struct{}
 
+// AwaitsPowerOnKey is the context key that marks the polls of a wait for a machine to be on. A
+// machine that still has power, but is about to lose it, must not end that wait.
+type AwaitsPowerOnKey struct{}
+
 // EffectsKey is the context key for the [Effects] of a call to Do.
 type EffectsKey struct{}
 

@@ -112,6 +112,9 @@ func (s *session) findResetAction(
 		return target, candidates[0], nil
 	}
 
+	if slices.Contains(listed, "GracefulShutdownGracefulRestart") { // Supermicro 1.14.0, as recorded by bmclib
+		listed = append(listed, "GracefulShutdown")
+	}
 	for _, candidate := range candidates {
 		if slices.Contains(listed, candidate) {
 			return target, candidate, nil

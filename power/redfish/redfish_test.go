@@ -582,9 +582,9 @@ func TestPersonality(t *testing.T) {
 			sent:    actionList(power.ActionOn),
 		},
 		{
-			name: "PoweringOff for ever, off",
+			name: "null for ever, off",
 			personality: redfishserver.Personality{
-				PowerStates: slices.Repeat([]string{"PoweringOff"}, 10000),
+				PowerStates: slices.Repeat([]string{"null"}, 10000),
 			},
 			machine: on(),
 			do:      power.TurnOff,

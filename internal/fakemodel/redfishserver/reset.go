@@ -38,12 +38,16 @@ func (s *Server) handleSystemReset(ctx context.Context, e *Event, r *http.Reques
 	}
 	e.Reset = body.ResetType
 
+	// bmclib's recording of Supermicro 1.14.0 lists GracefulShutdownGracefulRestart as one value.
+	isListedIn := func(value string) bool {
+		return value == body.ResetType || value == body.ResetType+"GracefulRestart"
+	}
 	action, known := resetActions[body.ResetType]
 	if slices.Contains(s.cfg.Personality.NotImplemented, body.ResetType) {
 		return errorReply(http.StatusNotImplemented, "ActionNotSupported", "The action %s is not implemented.",
 			body.ResetType)
 	}
-	if !known || !slices.Contains(s.allowedResetTypes(), body.ResetType) {
+	if !known || !slices.ContainsFunc(s.allowedResetTypes(), isListedIn) {
 		return errorReply(http.StatusBadRequest, "ActionParameterNotSupported", "The value %q is not supported.",
 			body.ResetType)
 	}
@@ -68,6 +72,10 @@ func (s *Server) handleSystemReset(ctx context.Context, e *Event, r *http.Reques
 	if err != nil {
 		return backendErrorReply(err)
 	}
+
+	s.mu.Lock()
+	s.stopping = action == power.ActionSoftOff
+	s.mu.Unlock()
 
 	if s.cfg.Personality.HasTasks {
 		return s.newTaskReply()

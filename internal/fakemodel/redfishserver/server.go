@@ -55,6 +55,10 @@ type Personality struct {
 	NotImplemented  []string      // ResetTypes, or "Boot", that get the status 501
 	AlreadyIs409    bool          // refuses On if the machine is on, and ForceOff if it is off (Dell)
 
+	// ShowsPoweringOff reports PoweringOff from a GracefulShutdown until the machine is off
+	// (OpenBMC with phosphor-state-manager: bmcweb, systems.hpp).
+	ShowsPoweringOff bool
+
 	// ResetTypes is ResetType@Redfish.AllowableValues; nil means all but PowerCycle and Off. A Cray
 	// EX blade has On, ForceOff and Off.
 	ResetTypes    []string
@@ -123,6 +127,7 @@ type Server struct {
 
 	mu       sync.Mutex
 	closed   bool
+	stopping bool // the last reset was a GracefulShutdown
 	booting  int
 	busyEnd  time.Time             // end of Personality.Busy; zero before the first refusal
 	shown    int                   // number of Personality.PowerStates already reported

@@ -121,6 +121,9 @@ func (s *Server) reportedPowerState(state power.State) any {
 	if s.cfg.Personality.FixedPowerState != "" {
 		state = s.cfg.Personality.FixedPowerState
 	}
+	if state == power.On && s.stopping && s.cfg.Personality.ShowsPoweringOff {
+		return "PoweringOff"
+	}
 	if state == power.On {
 		return "On"
 	}
