@@ -44,6 +44,9 @@ func (p *peer) configureTransport(transport *http.Transport, cfg Config) {
 	if transport.TLSClientConfig == nil {
 		transport.TLSClientConfig = &tls.Config{MinVersion: tls.VersionTLS12}
 	}
+	if transport.TLSClientConfig.CipherSuites == nil {
+		transport.TLSClientConfig.CipherSuites = listCipherSuites()
+	}
 	if cfg.Roots != nil {
 		transport.TLSClientConfig.RootCAs = cfg.Roots
 	}
@@ -66,6 +69,20 @@ func (p *peer) configureTransport(transport *http.Transport, cfg Config) {
 
 	transport.MaxResponseHeaderBytes = maxHeader
 	transport.DisableCompression = true // a small compressed response could grow huge
+}
+
+// listCipherSuites returns Go's secure suites for TLS 1.2, and their counterparts with RSA key
+// exchange, because some BMCs have no other (mrlhansen/idrac_exporter, issue 204). Go offers those
+// last, whatever their order here.
+func listCipherSuites() []uint16 {
+	ids := []uint16{
+		tls.TLS_RSA_WITH_AES_128_GCM_SHA256, tls.TLS_RSA_WITH_AES_256_GCM_SHA384,
+		tls.TLS_RSA_WITH_AES_128_CBC_SHA, tls.TLS_RSA_WITH_AES_256_CBC_SHA,
+	}
+	for _, suite := range tls.CipherSuites() {
+		ids = append(ids, suite.ID)
+	}
+	return ids
 }
 
 // allowSameHostRedirect permits redirects of reads, within the same host.
