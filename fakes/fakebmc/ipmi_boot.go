@@ -91,7 +91,7 @@ func (s *Server) setBootFlags(ctx context.Context, raw []byte) error {
 	}
 	s.mu.Unlock()
 
-	return s.cfg.Backend.SetBoot(ctx, s.cfg.BMC, decodeBootFlags(raw))
+	return s.cfg.Backend.SetBoot(ctx, s.cfg.BMC, s.decodeVendorBootFlags(raw))
 }
 
 // expireBootFlags clears the valid bit if there was no chassis command in time.
@@ -155,7 +155,7 @@ func (s *Server) handleGetBootOption(ctx context.Context, e *Event, req []byte) 
 func (s *Server) bootFlagBytes(kept power.Boot) []byte {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.flags.raw != nil && decodeBootFlags(s.flags.raw) == normalizeBootOverride(kept) {
+	if s.flags.raw != nil && s.decodeVendorBootFlags(s.flags.raw) == normalizeBootOverride(kept) {
 		return bytes.Clone(s.flags.raw)
 	}
 	return encodeBootFlags(kept)
@@ -176,6 +176,14 @@ var ipmiBootDevices = map[byte]power.Device{
 	0x9: "remote-media",
 	0xb: "remote-disk",
 	0xf: "floppy",
+}
+
+func (s *Server) decodeVendorBootFlags(raw []byte) power.Boot {
+	b := decodeBootFlags(raw)
+	if s.cfg.Manufacturer == types.OEM_SUPERMICRO && b.EFI && b.Device == "remote-media" {
+		b.Device = power.Disk
+	}
+	return b
 }
 
 func decodeBootFlags(raw []byte) power.Boot {

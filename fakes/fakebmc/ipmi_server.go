@@ -41,6 +41,10 @@ type Config struct {
 	// insecure BMC. The later steps are not simulated.
 	SuiteZero bool
 
+	// Manufacturer is the IANA enterprise number that Get Device ID reports. With Supermicro's,
+	// 10876, boot selector 9 means the disk under UEFI (Ironic, drivers/modules/ipmitool.py).
+	Manufacturer uint32
+
 	// CallTimeout is the time limit of a call to Backend; 0 means 30 seconds. After a timeout, the
 	// server sends no response.
 	CallTimeout time.Duration
@@ -145,7 +149,9 @@ func newBMC(cfg Config) (*bmc.BMC, error) {
 	sum := sha256.Sum256([]byte(cfg.BMC.String()))
 	copy(guid[:], sum[:])
 
-	b := bmc.New(bmc.DeviceInfo{DeviceID: 32, DeviceRevision: 1, FirmwareMajor: 1, IPMIVersion: 0x20}, guid, mock.New())
+	b := bmc.New(bmc.DeviceInfo{
+		DeviceID: 32, DeviceRevision: 1, FirmwareMajor: 1, IPMIVersion: 0x20, ManufacturerID: cfg.Manufacturer,
+	}, guid, mock.New())
 	b.Sessions = bmc.NewSessionStoreWithOptions(clock.Real, bmc.WithMaxSessions(cfg.Sessions))
 	b.Sessions.SetOnRemove(b.SOL.DeactivateBySession)
 	if len(cfg.Suites) > 0 {

@@ -48,6 +48,14 @@ func (c *controller) SetBoot(ctx context.Context, bmc power.BMC, b power.Boot) e
 			sent, err := s.clearBootFlags(ctx, flags)
 			return wrapCommandError(bmc, "the boot override", sent, err)
 		}
+		if b.Device == power.Disk && b.EFI {
+			selector, err := s.readEFIDiskSelector(ctx)
+			if err != nil {
+				const sent = false
+				return wrapCommandError(bmc, "the boot override", sent, err)
+			}
+			flags = validBootFlags(selector, b)
+		}
 		sent, err := s.writeBootFlags(ctx, flags)
 		return wrapCommandError(bmc, "the boot override", sent, err)
 	})
@@ -127,7 +135,36 @@ func (s *session) readBootFlags(ctx context.Context) (kept power.Boot, err error
 		}
 		return err
 	})
+	if err != nil || !kept.EFI || kept.Device != deviceNames[supermicroEFIDisk] {
+		return kept, err
+	}
+
+	selector, err := s.readEFIDiskSelector(ctx)
+	if selector == supermicroEFIDisk {
+		kept.Device = power.Disk
+	}
 	return kept, err
+}
+
+// The selectors for the hard disk. With UEFI, Supermicro's differs from the standard's (Ironic,
+// drivers/modules/ipmitool.py).
+const standardDisk, supermicroEFIDisk = 0x2, 0x9
+
+// readEFIDiskSelector returns the selector that boots this machine from its disk with UEFI. It
+// fails only if the BMC does not respond.
+func (s *session) readEFIDiskSelector(ctx context.Context) (selector byte, err error) {
+	selector = standardDisk
+	err = s.queryWithRetry(ctx, func(ctx context.Context) error {
+		r, err := s.client.GetDeviceID(ctx)
+		if err == nil && (r.ManufacturerID == types.OEM_SUPERMICRO || r.ManufacturerID == types.OEM_SUPERMICRO_47488) {
+			selector = supermicroEFIDisk
+		}
+		return err
+	})
+	if _, responded := completionCodeOf(err); responded {
+		return selector, nil
+	}
+	return selector, err
 }
 
 // readFirmwareFlag returns flagEFI if the boot flags have it, even if they are not valid. Errors

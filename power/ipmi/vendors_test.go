@@ -144,3 +144,35 @@ func TestNeverSuiteZero(t *testing.T) {
 		require.ErrorIs(t, err, lifecycle.Invalid)
 	})
 }
+
+// With UEFI, Supermicro selects the hard disk with 0x24 (Ironic, drivers/modules/ipmitool.py).
+func TestDiskSelectorOfSupermicro(t *testing.T) {
+	const supermicro, dell = 10876, 674
+	tests := map[string]struct {
+		manufacturer uint32
+		boot         power.Boot
+		want         byte
+	}{
+		"Supermicro with UEFI": {supermicro, power.Boot{Device: power.Disk, EFI: true}, 0x24},
+		"Supermicro with BIOS": {supermicro, power.Boot{Device: power.Disk}, 0x08},
+		"Supermicro's network": {supermicro, power.Boot{Device: power.PXE, EFI: true}, 0x04},
+		"Dell with UEFI":       {dell, power.Boot{Device: power.Disk, EFI: true}, 0x08},
+	}
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			f := newBMCFixture(t, &powertest.Machine{}, ipmi.Config{}, func(c *fakebmc.Config) {
+				c.Manufacturer = tt.manufacturer
+			})
+
+			synctest.Test(t, func(t *testing.T) {
+				require.NoError(t, f.ctl.SetBoot(t.Context(), f.bmc, tt.boot))
+				kept, err := f.ctl.BootOverride(t.Context(), f.bmc)
+				require.NoError(t, err)
+				require.Equal(t, tt.boot, kept)
+			})
+
+			writes := f.eventsOfKind(fakebmc.BootWritten)
+			require.Equal(t, tt.want, writes[len(writes)-1].Data[1])
+		})
+	}
+}
