@@ -171,7 +171,9 @@ func CallWithKeyRefresh[T any](
 		return out, err
 	}
 	out, err = send(used)
-	if lifecycle.KindOf(err) != lifecycle.Unauthenticated {
+	// The response to HEAD has no body, so ExpiredToken appears as a plain 400.
+	mayHaveExpired := used.CanExpire && ErrorCode(err) == "BadRequest"
+	if lifecycle.KindOf(err) != lifecycle.Unauthenticated && !mayHaveExpired {
 		return out, err
 	}
 
