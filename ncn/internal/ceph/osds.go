@@ -198,9 +198,13 @@ func parseCephOSDs(response string) (c cephOSDs, err error) {
 	return c, nil
 }
 
+// nonFinite matches the numbers that Ceph prints although JSON has no syntax for them, such as the
+// read_balance score of a pool in 18.2.0 to 18.2.4 (Ceph tracker 66215).
+var nonFinite = regexp.MustCompile(`":\s*-?(inf|nan)\b`)
+
 // decodeSequence decodes consecutive JSON values into the targets.
 func decodeSequence(text string, targets ...any) error {
-	dec := json.NewDecoder(strings.NewReader(text))
+	dec := json.NewDecoder(strings.NewReader(nonFinite.ReplaceAllString(text, `":null`)))
 	for _, target := range targets {
 		if err := dec.Decode(target); err != nil {
 			return err
