@@ -11,6 +11,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"path"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -97,6 +98,12 @@ func ListBlockDevices(ctx context.Context, m machine.Machine) (devices []Device,
 // of its shortest JSON form, so the output size limit alone would not protect the controller.
 const maxListedValues = 500_000
 
+// Before util-linux 2.33, as in RHEL 8, lsblk's JSON has strings instead of numbers and booleans.
+var (
+	quotedSize     = regexp.MustCompile(`"size": "(\d+)"`)
+	quotedReadOnly = strings.NewReplacer(`"ro": "0"`, `"ro": false`, `"ro": "1"`, `"ro": true`)
+)
+
 // parseDisks parses the output of disks.sh: lsblk's JSON, and lines with more properties.
 func parseDisks(out []byte) ([]Device, error) {
 	fail := func(format string, args ...any) ([]Device, error) {
@@ -106,6 +113,7 @@ func parseDisks(out []byte) ([]Device, error) {
 		return fail("it has more than %d values", maxListedValues)
 	}
 
+	out = quotedSize.ReplaceAll([]byte(quotedReadOnly.Replace(string(out))), []byte(`"size": $1`))
 	dec := json.NewDecoder(bytes.NewReader(out))
 	var list struct {
 		Blockdevices []Device `json:"blockdevices"`

@@ -226,3 +226,16 @@ func TestDisksScriptOnThisMachine(t *testing.T) {
 		require.NotEmpty(t, d.Type)
 	}
 }
+
+func TestListingOfRHEL8(t *testing.T) {
+	const old = `{"blockdevices": [{"name": "a", "size": "512", "ro": "0", "serial": "42",
+		"children": [{"name": "b", "size": "256", "ro": "1"}]}]}` + "\nsignature a gpt\nsignature b xfs\n"
+
+	devices, err := parseDisks([]byte(old))
+
+	require.NoError(t, err)
+	disk, part := devices[0], devices[0].Children[0]
+	require.Equal(t, []int64{512, 256}, []int64{disk.Size, part.Size})
+	require.Equal(t, []bool{false, true}, []bool{disk.RO, part.RO})
+	require.Equal(t, "xfs", part.Signature)
+}
