@@ -39,7 +39,7 @@ while [ "$count" -gt 0 ]; do
   elif [ -e "$real" ]; then
     [ -f "$real" ] || state=special
   else
-    case $(LC_ALL=C ls -d "$real" 2>&1) in *'No such file or directory' | *'Not a directory') state=absent ;; esac
+    case $(LC_ALL=C find "$real" -maxdepth 0 2>&1) in *'No such file or directory' | *'Not a directory') state=absent ;; esac
   fi
   printf '%s %s\n' "$state" "$real"
 done
