@@ -94,6 +94,8 @@ func (r request) statusError(s metav1.Status) error {
 		return r.errorf(lifecycle.Invalid, "%w: %w", errNotAPIServer, err) // a proxy's 404 must not mean "no such pod"
 	case code == http.StatusNotFound:
 		return r.errorf(lifecycle.NotFound, "%w", err)
+	case code == http.StatusConflict && r.evictedPod != nil && isAboutBudget(s, "poddisruptionbudgets"):
+		return r.errorf(lifecycle.Unavailable, "other evictions are competing for the PodDisruptionBudget: %w", err)
 	case code == http.StatusConflict, code == http.StatusGone:
 		return r.errorf(lifecycle.Conflict, "%w", err)
 	case code == http.StatusTooManyRequests:
@@ -132,7 +134,7 @@ func isAuthError(err error) bool {
 	case http.StatusUnauthorized:
 		return true
 	case http.StatusForbidden:
-		return !hasStatusCause(s.Status(), corev1.NamespaceTerminatingCause)
+		return !hasStatusCause(s.Status(), corev1.NamespaceTerminatingCause) && !isBlockedByBudget(s.Status())
 	}
 	return false
 }
@@ -141,10 +143,18 @@ func isBlockedByBudget(s metav1.Status) bool {
 	switch s.Code {
 	case http.StatusTooManyRequests:
 		return hasStatusCause(s, policyv1.DisruptionBudgetCause)
+	case http.StatusForbidden: // the budget is negative, or has over 2,000 unconfirmed evictions
+		return isAboutBudget(s, "poddisruptionbudget") // RBAC uses the plural
 	case http.StatusInternalServerError:
 		return strings.Contains(s.Message, multipleBudgetsText)
 	}
 	return false
+}
+
+// isAboutBudget reports whether a Status names a PodDisruptionBudget, by the given resource name
+// (pkg/registry/core/pod/storage/eviction.go).
+func isAboutBudget(s metav1.Status, resource string) bool {
+	return s.Details != nil && s.Details.Group == policyv1.GroupName && s.Details.Kind == resource
 }
 
 func hasStatusCause(s metav1.Status, cause metav1.CauseType) bool {

@@ -19,8 +19,8 @@ import (
 //
 // Errors: NotFound if no pod has that name; Conflict if the pod has a different UID; Precondition
 // with a [kube.BlockedError] if a PodDisruptionBudget blocks the eviction; Unavailable if an
-// admission webhook denies it with any status, or if the namespace is being deleted, because the
-// pod is then about to terminate anyway.
+// admission webhook denies it with any status, if concurrent evictions compete for the budget, or
+// if the namespace is being deleted, because the pod is then about to terminate anyway.
 func (c *client) Evict(ctx context.Context, p kube.PodRef, grace *time.Duration) error {
 	urlPath, err := podPath(p, "eviction")
 	if err != nil {
