@@ -4,16 +4,25 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path"
+	"slices"
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/pathtree"
 )
 
 // hostPathsAnnotation stores the [EvictedHostPaths], one "NAMESPACE/POD PATH" line for each.
 const hostPathsAnnotation = "lifecycle.ncnkit.io/evicted-host-paths"
 
+const (
+	maxHostPathsBytes = 64 << 10 // all annotations of an object share 256 KiB
+	manyHostPaths     = 16       // fewer paths fit, even at PATH_MAX
+)
+
 // EvictedHostPaths returns the writable hostPath volumes that [Drain] has recorded in a Node's
-// annotations. Each path maps to the first pod that used it, as NAMESPACE/NAME.
+// annotations. Each path maps to the first pod that used it, as NAMESPACE/NAME. Beyond 64 KiB,
+// a directory that contains many of the paths is recorded in their place.
 //
 // An evicted pod leaves its data behind, so check these paths before you erase the node. The
 // annotation lifecycle.ncnkit.io/evicted-host-paths remains after the node is uncordoned, but is
@@ -21,8 +30,8 @@ const hostPathsAnnotation = "lifecycle.ncnkit.io/evicted-host-paths"
 func EvictedHostPaths(annotations map[string]string) map[string]string {
 	pods := map[string]string{}
 	for line := range strings.SplitSeq(annotations[hostPathsAnnotation], "\n") {
-		if pod, path, _ := strings.Cut(line, " "); strings.HasPrefix(path, "/") {
-			pods[path] = pod
+		if pod, name, _ := strings.Cut(line, " "); strings.HasPrefix(name, "/") {
+			pods[name] = pod
 		}
 	}
 	return pods
@@ -55,21 +64,60 @@ func (d *drainer) recordHostPaths(ctx context.Context) error {
 // newHostPathsPatch returns nil if the Node already lists all paths of the pods.
 func newHostPathsPatch(n Node, pods []Pod) *NodePatch {
 	recorded := EvictedHostPaths(n.Annotations)
-	before := len(recorded)
 	for _, p := range pods {
-		for _, path := range p.HostPaths {
-			if recorded[path] == "" {
-				recorded[path] = p.Namespace + "/" + p.Name
+		for _, name := range p.HostPaths {
+			if recorded[name] == "" {
+				recorded[name] = p.Namespace + "/" + p.Name
 			}
 		}
 	}
-	if len(recorded) == before {
+
+	text := formatHostPaths(recorded)
+	for _, dir := range listCrowdedDirs(recorded) {
+		if len(text) > maxHostPathsBytes {
+			mergeHostPaths(recorded, dir)
+			text = formatHostPaths(recorded)
+		}
+	}
+	if text == n.Annotations[hostPathsAnnotation] {
 		return nil
 	}
+	return &NodePatch{Annotations: map[string]*string{hostPathsAnnotation: &text}}
+}
 
+func formatHostPaths(recorded map[string]string) string {
 	var lines []string
-	for _, path := range sortedKeys(recorded) {
-		lines = append(lines, recorded[path]+" "+path)
+	for _, name := range sortedKeys(recorded) {
+		lines = append(lines, recorded[name]+" "+name)
 	}
-	return &NodePatch{Annotations: map[string]*string{hostPathsAnnotation: new(strings.Join(lines, "\n"))}}
+	return strings.Join(lines, "\n")
+}
+
+// listCrowdedDirs returns the directories that contain many recorded paths, the innermost first.
+func listCrowdedDirs(recorded map[string]string) []string {
+	counts := map[string]int{}
+	for name := range recorded {
+		for ; name != path.Dir(name); name = path.Dir(name) {
+			counts[path.Dir(name)]++
+		}
+	}
+
+	dirs := slices.DeleteFunc(sortedKeys(counts), func(dir string) bool { return counts[dir] < manyHostPaths })
+	slices.SortStableFunc(dirs, func(a, b string) int { return len(b) - len(a) })
+	return dirs
+}
+
+// mergeHostPaths replaces the paths within dir by dir, so that their data is still found, unless
+// merging its subdirectories has left only a few.
+func mergeHostPaths(recorded map[string]string, dir string) {
+	names := slices.DeleteFunc(sortedKeys(recorded), func(name string) bool { return !pathtree.IsWithin(name, dir) })
+	if len(names) < manyHostPaths {
+		return
+	}
+
+	pod := recorded[names[0]]
+	for _, name := range names {
+		delete(recorded, name)
+	}
+	recorded[dir] = pod
 }
