@@ -17,8 +17,9 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/script"
 )
 
-// RebootRequired is the built-in [Condition] that holds while /run/reboot-required exists on the
-// node.
+// RebootRequired is the built-in [Condition] that holds while an update needs a reboot: the node
+// has /run/reboot-required, or "needs-restarting -r" or "zypper needs-rebooting" says so. It fails
+// on an RPM-based node that has neither program.
 const RebootRequired = "reboot-required"
 
 // Condition decides whether a node needs a reboot or maintenance. Register it in [Site.Conditions],

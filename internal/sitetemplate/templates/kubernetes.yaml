@@ -58,7 +58,7 @@ ssh:
 #  - {name: shared-disk, roles: [worker], run: mountpoint /data}
 
 # Which nodes need work: ncnctl reboot --all --if NAME. Status 0 means yes, and 1 means no.
-# The built-in condition reboot-required looks for /run/reboot-required.
+# The built-in condition reboot-required works on Debian, Ubuntu, RHEL and SUSE.
 #conditions:
 #  - {name: flagged, run: test -e /run/please-reboot}
 
