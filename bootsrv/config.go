@@ -98,6 +98,16 @@ type Linter interface {
 	Warnings(name string, data []byte) ([]string, error)
 }
 
+// Includer is an optional interface of a [Compiler] whose configs can include local files. The
+// server uses it for the configs in a [Dir], and provides only files that the Dir would serve.
+type Includer interface {
+	// LocalFiles returns the files and directories that a config includes, relative to its own
+	// directory.
+	LocalFiles(name string, data []byte) []string
+	// WithFilesDir returns a Compiler that reads those files from dir.
+	WithFilesDir(dir string) Compiler
+}
+
 // Source fetches remote configs. A Source is safe for concurrent use.
 type Source interface {
 	// Fetch makes one attempt to fetch a URL. It returns at most limit bytes, and a file name whose

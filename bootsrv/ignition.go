@@ -82,7 +82,7 @@ func (s *Server) validateRemoteIgnition(f *cachedFile) error {
 	if f.raw == nil {
 		return nil
 	}
-	_, err := s.runIgnitionCompiler(f.name, f.raw)
+	_, err := s.runIgnitionCompiler(s.cfg.Ignition, f.name, f.raw)
 	return err
 }
 

@@ -7,6 +7,7 @@ import (
 	"io"
 	"maps"
 	"net/http"
+	"os"
 	"slices"
 	"strings"
 
@@ -271,9 +272,8 @@ func (l *configLinter) lintIgnition(ctx context.Context, n *Node) {
 
 // addCompilerWarnings adds the Compiler's warnings for the node's valid config.
 func (l *configLinter) addCompilerWarnings(ctx context.Context, file string, n *Node) {
-	linter, ok := l.s.cfg.Ignition.(Linter)
 	f, _, err := l.s.loadIgnitionSource(ctx, n)
-	if !ok || err != nil {
+	if err != nil {
 		return
 	}
 
@@ -283,6 +283,12 @@ func (l *configLinter) addCompilerWarnings(ctx context.Context, file string, n *
 	}
 	l.seen[text.digest] = true
 
+	compiler, tempDir, _ := l.s.prepareCompiler(ctx, f, text.data)
+	defer os.RemoveAll(tempDir)
+	linter, ok := compiler.(Linter)
+	if !ok {
+		return
+	}
 	lines, _ := linter.Warnings(f.name, text.data) // lintIgnition has reported the error
 	for _, line := range lines {
 		l.addWarning(file, "", line)

@@ -4,8 +4,10 @@ import (
 	"bytes"
 	"context"
 	"crypto/sha256"
+	"os"
 	"path"
 	"sync"
+	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bootsrv/internal/render"
@@ -14,8 +16,11 @@ import (
 // renderResult is a file that was rendered or compiled for a node, or the error.
 type renderResult struct {
 	cachedBody
-	err error
+	err     error
+	expires time.Time // set if the result depends on local files, which are not part of its key
 }
+
+func (r *renderResult) hasExpired() bool { return !r.expires.IsZero() && time.Now().After(r.expires) }
 
 // renderIfTemplate returns f, rendered for node if f is a template. node is nil for an unknown
 // client.
@@ -53,13 +58,13 @@ func (s *Server) getCachedOrRender(
 		}
 	}
 
-	if cached, _ := s.cache.Get(key).(*renderResult); cached != nil {
+	if cached, _ := s.cache.Get(key).(*renderResult); cached != nil && !cached.hasExpired() {
 		return &cached.cachedBody, cached.err
 	}
 
 	missing := key // a copy, so that a hit allocates nothing
-	value, err := s.flights.Do(ctx, key, func(context.Context) (any, error) {
-		return s.renderAndCache(&missing, f, node), nil
+	value, err := s.flights.Do(ctx, key, func(ctx context.Context) (any, error) {
+		return s.renderAndCache(ctx, &missing, f, node), nil
 	})
 	if err != nil {
 		return nil, err
@@ -71,7 +76,7 @@ func (s *Server) getCachedOrRender(
 // renderAndCache renders and compiles f, and caches the result. Precondition errors are cached too,
 // because only a change of the file or node can remove them. Otherwise, thousands of retrying nodes
 // could overload the server.
-func (s *Server) renderAndCache(key *cacheKey, f *cachedFile, node *Node) *renderResult {
+func (s *Server) renderAndCache(ctx context.Context, key *cacheKey, f *cachedFile, node *Node) *renderResult {
 	var err error
 	body := f.raw
 	if f.tmpl != nil {
@@ -82,18 +87,19 @@ func (s *Server) renderAndCache(key *cacheKey, f *cachedFile, node *Node) *rende
 		body, err = s.renderTemplate(f.tmpl, node, v)
 	}
 
+	var expires time.Time
 	if err == nil && key.kind == compiledKind {
-		body, err = s.runIgnitionCompiler(f.name, body)
+		body, expires, err = s.compileWithLocalFiles(ctx, f, body)
 	}
 	if err != nil {
-		result := &renderResult{err: err}
+		result := &renderResult{err: err, expires: expires}
 		if lifecycle.KindOf(err) == lifecycle.Precondition {
 			s.cache.Put(*key, result, 0)
 		}
 		return result
 	}
 
-	result := &renderResult{cachedBody: *body}
+	result := &renderResult{cachedBody: *body, expires: expires}
 	if key.kind == compiledKind {
 		result.ignitionVersion = specVersionOf(body.data)
 	}
@@ -129,15 +135,33 @@ func toTemplateNode(n *Node) *render.Node {
 	}
 }
 
+// compileWithLocalFiles compiles a config of f. If the config includes local files, the result is
+// valid only until expires.
+func (s *Server) compileWithLocalFiles(
+	ctx context.Context, f *cachedFile, config *cachedBody,
+) (compiled *cachedBody, expires time.Time, err error) {
+	compiler, tempDir, err := s.prepareCompiler(ctx, f, config.data)
+	defer os.RemoveAll(tempDir)
+	if err != nil {
+		return nil, time.Now().Add(revalidateInterval), lifecycle.Precondition.Errorf("%s: %w", f.name, err)
+	}
+
+	compiled, err = s.runIgnitionCompiler(compiler, f.name, config)
+	if tempDir != "" {
+		expires = time.Now().Add(revalidateInterval)
+	}
+	return compiled, expires, err
+}
+
 // runIgnitionCompiler compiles body to an Ignition config. Contents that are known to be valid are
 // not parsed again, because parsing takes a millisecond.
-func (s *Server) runIgnitionCompiler(name string, body *cachedBody) (*cachedBody, error) {
+func (s *Server) runIgnitionCompiler(compiler Compiler, name string, body *cachedBody) (*cachedBody, error) {
 	id := sha256.Sum256(append(body.digest[:len(body.digest):len(body.digest)], path.Ext(name)...))
 	if s.validDigests.contains(id) {
 		return body, nil
 	}
 
-	data, err := s.cfg.Ignition.Compile(name, body.data)
+	data, err := compiler.Compile(name, body.data)
 	switch {
 	case err != nil:
 		return nil, lifecycle.Precondition.Errorf("%s: %w", name, err)

@@ -12,8 +12,9 @@
 // checked by the rules of 3.6.0, and served; its version, unknown keys and unknown values are
 // warnings. Butane is translated up to fcos 1.7.0; a later version must be translated first.
 //
-// The package reads no files and fetches no URLs. Butane configs that include local files
-// ("local:", "contents_local:", "trees:") are refused. The node fetches the URLs in a config.
+// A Butane config in a [bootsrv.Dir] can include the files beside and beneath it ("local:",
+// "contents_local:", "trees:"). Such a config from any other source must be translated first. The
+// package fetches no URLs; the node fetches those in a config.
 //
 // Size, nesting and the expansion of aliases are limited (see [Config]). Errors name keys, never
 // values, because a config contains password hashes and keys.

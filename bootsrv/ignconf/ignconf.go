@@ -26,18 +26,22 @@ type Config struct {
 
 // Compiler checks Ignition configs and translates Butane configs. A Compiler is safe for concurrent
 // use.
-type Compiler struct{ cfg Config }
+type Compiler struct {
+	cfg      Config
+	filesDir string
+}
 
 var (
 	_ bootsrv.Compiler = (*Compiler)(nil)
 	_ bootsrv.Linter   = (*Compiler)(nil)
+	_ bootsrv.Includer = (*Compiler)(nil)
 )
 
 // New returns a compiler, and does no I/O.
 func New(cfg Config) *Compiler {
 	cfg.MaxBytes = positiveOrDefault(cfg.MaxBytes, 4<<20)
 	cfg.MaxNodes = positiveOrDefault(cfg.MaxNodes, 50_000)
-	return &Compiler{cfg}
+	return &Compiler{cfg: cfg}
 }
 
 func positiveOrDefault(value, fallback int) int {
@@ -115,7 +119,9 @@ func (c *Compiler) translateButane(data []byte) ([]byte, []string, error) {
 
 	// Without FilesDir, Butane refuses to include files. Raw leaves out OpenShift's wrapper, which
 	// nodes cannot read.
-	translated, r, err := butane.TranslateBytes(data, common.TranslateBytesOptions{Raw: true})
+	options := common.TranslateBytesOptions{Raw: true}
+	options.FilesDir = c.filesDir
+	translated, r, err := butane.TranslateBytes(data, options)
 	if err := errorFromReport(r, err); err != nil {
 		return nil, nil, err
 	}

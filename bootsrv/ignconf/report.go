@@ -27,6 +27,11 @@ func warningsFromReport(r report.Report) []string {
 
 // formatReportEntry formats an entry as one line: "line 7, column 5, storage.files.0: unused key".
 func formatReportEntry(e report.Entry) string {
+	if e.Message == common.ErrNoFilesDir.Error() {
+		e.Message = "only a config in the boot server's own directory can include local files: " +
+			"translate it first with butane --files-dir, and serve the result"
+	}
+
 	var where []string
 	if p := e.Marker.StartP; p != nil && p.Line > 0 {
 		where = append(where, fmt.Sprintf("line %d, column %d", p.Line, p.Column))
