@@ -41,3 +41,17 @@ func TestEvictedHostPathsStayBounded(t *testing.T) {
 		})
 	}
 }
+
+func TestEvictedHostPathsThatFitAreNotMerged(t *testing.T) {
+	runInSynctest(t, func(t *testing.T) {
+		pod := newWebPods(1)[0]
+		for i := range 100 {
+			pod.HostPaths = append(pod.HostPaths, fmt.Sprintf("/data/ci/%d", i))
+		}
+		api := newStubAPI().addPods(pod)
+
+		require.NoError(t, kube.Drain(t.Context(), api, testNode))
+
+		require.Len(t, kube.EvictedHostPaths(api.getNode(testNode).Annotations), 100)
+	})
+}
