@@ -9,7 +9,7 @@
 //	temporal workflow cancel --workflow-id ticket-42
 //
 // Anyone who can start a workflow on the task queue can erase nodes. docs/sdk/retries.md explains
-// the code. The example is a separate module, so that the library does not depend on Temporal.
+// its rules. The example is a separate module, so that the library does not depend on Temporal.
 package main
 
 import (
