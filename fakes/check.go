@@ -13,7 +13,7 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-// Violation reports that the program under test has broken an invariant. docs/reference/fakes.md
+// Violation reports that the program under test has broken an invariant. docs/sdk/testing.md
 // lists the invariants.
 type Violation struct {
 	Invariant string // the invariant's ID, such as "I3"

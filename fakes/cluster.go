@@ -38,7 +38,6 @@ type Layout struct {
 
 	// Kubeadm replaces CSM with Debian, a kubeadm cluster, and package netboot. The nodes are named
 	// master1, worker1 and so on. Storage, Release and PhoneHome belong to CSM, and are ignored.
-	// See "A site without CSM" in docs/reference/fakes.md.
 	Kubeadm bool
 	// NoBMC omits the BMCs of a kubeadm site. Its machines then try network boot first every time.
 	NoBMC bool

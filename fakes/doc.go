@@ -38,6 +38,6 @@
 //
 // Even outside a job, the fakes report a call that costs etcd its quorum, makes Ceph unavailable,
 // or stops an undrained node; [AllowUnsafe] exempts a call. [Cluster.Check] has the rules.
-// docs/reference/fakes.md lists all invariants, what is not detected or simulated, and the known
+// docs/sdk/testing.md lists all invariants, what is not detected or simulated, and the known
 // differences from real systems.
 package fakes

@@ -359,7 +359,7 @@ func TestDirSuperseded(t *testing.T) {
 }
 
 // Append and Acquire refuse after the directory was removed or replaced, because changes could no
-// longer be recorded durably (the audit invariant in docs/reference/fakes.md).
+// longer be recorded durably (the audit invariant in docs/sdk/testing.md).
 func TestDirReplaced(t *testing.T) {
 	tests := map[string]func(dir string) error{
 		"directory moved away":               func(string) error { return nil },
