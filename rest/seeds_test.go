@@ -49,6 +49,12 @@ const (
 	missing = "missing"
 )
 
+// seedTitles maps the numbers in testdata to the short titles that docs/specification.md uses.
+var seedTitles = map[string]string{
+	"000": "NCN Lifecycle", "001": "Compute Rolling Upgrade", "002": "Fenix Admin", "003": "K8s Pre Rebuild",
+	"004": "Boot-time Support",
+}
+
 // TestSeeds checks each row of testdata/rows.txt against the server. The seeds are the five
 // documents that docs/specification.md cites. testdata/missing.txt lists the rows that do not work
 // yet, and testdata/differs.txt those that differ on purpose.
@@ -81,10 +87,10 @@ func TestSeeds(t *testing.T) {
 		} else if reasons[row] != "" {
 			verdict, reason = differs, "\n        "+reasons[row]
 		}
-		counts["seed "+seed+verdict]++
+		counts[seedTitles[seed]+verdict]++
 		counts["all seeds"+verdict]++
 		if *printSeeds {
-			fmt.Printf("%-7s %s%s\n", verdict, row, reason)
+			fmt.Printf("%-7s %s | %s%s\n", verdict, seedTitles[seed], name, reason)
 		}
 
 		isListed := slices.Contains(missingRows, row)
@@ -107,7 +113,7 @@ func TestSeeds(t *testing.T) {
 		}
 	}
 
-	for _, group := range []string{"seed 000", "seed 001", "seed 002", "seed 003", "seed 004", "all seeds"} {
+	for _, group := range append(slices.Sorted(maps.Values(seedTitles)), "all seeds") {
 		same, other, none := counts[group+works], counts[group+differs], counts[group+missing]
 		fmt.Printf("%s: %d of %d rows work as written, %d differ on purpose, %d are missing\n",
 			group, same, same+other+none, other, none)
@@ -301,9 +307,10 @@ func TestSpecificationPageListsTheDifferences(t *testing.T) {
 	page := readSpecificationPage(t)
 	var want, listed []string
 	for row, reason := range readReasons(t) {
-		want = append(want, row[:3]+": "+reason)
+		want = append(want, seedTitles[row[:3]]+": "+reason)
 	}
-	for _, row := range regexp.MustCompile(`(?m)^\| (\d{3}) \| .* \| (.*) \|$`).FindAllStringSubmatch(page, -1) {
+	_, table, _ := strings.Cut(page, "| Document | The document says | Here |\n")
+	for _, row := range regexp.MustCompile(`(?m)^\| (.*) \| .* \| (.*) \|$`).FindAllStringSubmatch(table, -1) {
 		listed = append(listed, row[1]+": "+strings.ReplaceAll(row[2], "`", ""))
 	}
 
