@@ -14,7 +14,7 @@ import (
 )
 
 // JournalEtcd is the etcd that several controllers share as their journal: see
-// docs/guides/high-availability.md. https URLs need the credentials "journal-client" and
+// docs/guides/server.md. https URLs need the credentials "journal-client" and
 // "journal-ca".
 type JournalEtcd struct {
 	Endpoints []string           `json:"endpoints"`        // client URLs of all members

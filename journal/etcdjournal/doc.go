@@ -1,5 +1,5 @@
 // Package etcdjournal keeps a [journal.Journal] in etcd, so that several controllers share their
-// jobs, and take over from one that dies. See docs/guides/high-availability.md for how to operate
+// jobs, and take over from one that dies. See docs/guides/server.md for how to operate
 // it.
 //
 //	j := etcdjournal.New(etcdjournal.Config{Endpoints: endpoints, Credentials: secrets})

@@ -92,7 +92,7 @@ data:
       claims: [resource_access.shasta.roles]
   site.yaml: |
     cluster: example
-    # An etcd outside the nodes that the server takes down: see docs/guides/high-availability.md.
+    # An etcd outside the nodes that the server takes down: see docs/guides/server.md.
     journalEtcd:
       endpoints: ["https://etcd1.example:2379", "https://etcd2.example:2379", "https://etcd3.example:2379"]
     gateway: https://api-gw-service-nmn.local
