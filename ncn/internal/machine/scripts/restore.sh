@@ -83,7 +83,13 @@ move_here() { # with one process for all entries of a staged directory
   done
   # The files get the label that they would have inherited here, such as the container_file_t of a volume.
   [ -z "$has_selinux" ] || chcon -R -h --reference=. "$@" 2>/dev/null || :
-  mv -f "$@" ./
+  # Up to 0.1, the mv of uutils skips a link whose target is missing, as a staged link's often is (uutils/coreutils,
+  # issue 8044). With -T it moves one, but not onto a link to a directory. Any other error occurs again.
+  mv -f "$@" ./ 2>/dev/null || for file in "$@"; do
+    [ -e "$file" ] || [ -L "$file" ] || continue
+    [ -e "$file" ] || [ ! -d "./${file##*/}" ] || rm -f "./${file##*/}"
+    mv -fT "$file" "./${file##*/}"
+  done
 }
 nl='
 '
