@@ -32,6 +32,8 @@
 //
 // needs neither Kubernetes nor micromamba. It patches and reboots three containers that run nginx
 // behind HAProxy, with the recipe in docs/guides/standalone.md, while clients send requests.
+// standalone-trixie does the same on Debian 13 with uutils and sudo-rs. It adds shutdown
+// inhibitors, sshd's penalties, and the node scripts for disks, backups and restores.
 //
 // The tests need root, Debian 12, micromamba, 4 GiB of memory, and no KVM. The scripts in this
 // directory install the rest. A test is the first process of new network and PID namespaces, so

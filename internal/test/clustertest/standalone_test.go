@@ -18,6 +18,9 @@ const (
 // and none may fail.
 func TestStandalone(t *testing.T) {
 	p := startWebPool(t)
+	if isTrixie() {
+		p.runTrixieScenarios(t)
+	}
 
 	p.runScenario(t, "killed", []string{"host1", "host2", "host3"}, p.rebootAllDespiteAKill)
 	p.runScenario(t, "broken update", []string{"host1"}, p.stopAtBrokenNginx)
