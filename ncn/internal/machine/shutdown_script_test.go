@@ -69,3 +69,24 @@ func TestRebootIsNeitherSoftNorKexec(t *testing.T) {
 
 	require.Equal(t, "reboot 1 1", out)
 }
+
+// On Debian 13, logind refuses root during a block inhibitor, even with -i.
+func TestOnlyAWaiverOverridesTheRefusalOfLogind(t *testing.T) {
+	programs := map[string]string{
+		"cat": "echo boot1", "systemctl": `case $1 in start) echo "$*" ;; reboot | poweroff) exit 1 ;; esac`,
+	}
+	for _, verb := range []string{"reboot", "poweroff"} {
+		t.Run(verb+"/waived", func(t *testing.T) {
+			out, status := runWithStandIns(t, Scripts()["ncn."+verb], "boot1\ntrue\n", programs)
+
+			require.Zero(t, status)
+			require.Equal(t, "start --no-block --job-mode=replace-irreversibly "+verb+".target", out)
+		})
+		t.Run(verb+"/not waived", func(t *testing.T) {
+			out, status := runWithStandIns(t, Scripts()["ncn."+verb], "boot1\nfalse\n", programs)
+
+			require.Equal(t, 1, status)
+			require.Empty(t, out)
+		})
+	}
+}

@@ -8,4 +8,8 @@ IFS= read -r override
 [ "$(busctl get-property org.freedesktop.login1 /org/freedesktop/login1 org.freedesktop.login1.Manager \
   PreparingForShutdown 2>/dev/null)" != 'b true' ] || exit 0
 [ "$(systemctl is-system-running)" != stopping ] || exit 0
-if [ "$override" = true ]; then systemctl poweroff -i; else systemctl poweroff; fi
+if [ "$override" = true ]; then # logind refuses even root's -i unless a polkit rule allows it (systemd, issue 36786)
+  systemctl poweroff -i || systemctl start --no-block --job-mode=replace-irreversibly poweroff.target
+else
+  systemctl poweroff
+fi

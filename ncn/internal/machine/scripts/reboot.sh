@@ -10,4 +10,8 @@ IFS= read -r override
 [ "$(systemctl is-system-running)" != stopping ] || exit 0
 # A soft reboot would keep the kernel and the boot ID, and kexec would skip the firmware and its network boot.
 export SYSTEMCTL_SKIP_AUTO_SOFT_REBOOT=1 SYSTEMCTL_SKIP_AUTO_KEXEC=1
-if [ "$override" = true ]; then systemctl reboot -i; else systemctl reboot; fi
+if [ "$override" = true ]; then # logind refuses even root's -i unless a polkit rule allows it (systemd, issue 36786)
+  systemctl reboot -i || systemctl start --no-block --job-mode=replace-irreversibly reboot.target
+else
+  systemctl reboot
+fi
