@@ -107,8 +107,8 @@ func listCrowdedDirs(recorded map[string]string) []string {
 	return dirs
 }
 
-// mergeHostPaths replaces the paths within dir by dir, so that their data is still found, unless
-// merging its subdirectories has left only a few.
+// mergeHostPaths records dir in place of the paths within it, so that their data is still found. It
+// does nothing if the merging of subdirectories has left only a few paths.
 func mergeHostPaths(recorded map[string]string, dir string) {
 	names := slices.DeleteFunc(sortedKeys(recorded), func(name string) bool { return !pathtree.IsWithin(name, dir) })
 	if len(names) < manyHostPaths {

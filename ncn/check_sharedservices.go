@@ -65,7 +65,7 @@ func servicesRunElsewhere(ctx context.Context, t Task) error {
 }
 
 // listPoolPeers returns the other standalone hosts, beginning with the next one so that a host that
-// hangs delays few others. It omits those whose turn began earlier, which are about to go down.
+// hangs delays few others. It omits those that were locked earlier, which are about to go down.
 func (s *Site) listPoolPeers(ctx context.Context, node lifecycle.Node) ([]lifecycle.Node, error) {
 	pool, err := nodelist.OfRole(ctx, s.Inventory, s.Kube, lifecycle.Standalone)
 	if err != nil {

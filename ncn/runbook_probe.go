@@ -68,8 +68,8 @@ func (r *runbook) pollProbe(ctx context.Context, t Task, probe *workload.Probe) 
 }
 
 // requiresProbe reports whether the node may return to service only after a probe, given the
-// check's parameters. An unlock after a reboot need not, because the reboot would not have probed
-// the node either, and a site that only reboots need not allow probe pods.
+// check's parameters. It is false for an unlock after a reboot, because the reboot would not have
+// probed the node either, and a site that only reboots does not have to allow probe pods.
 func (p *procedure) requiresProbe(params map[string]any) bool {
 	isInherited := params[requiredParam] != nil || params[failedParam] != nil
 	return p.spec.Op == OpMaintain || p.spec.requestsCheck(checkNewPods) || isInherited

@@ -104,9 +104,10 @@ func (s *Site) CheckNotLocal(op Op, node string) error {
 	return lifecycle.Precondition.Errorf("%w", &SelfTargetError{node})
 }
 
-// checkNotOwnMachine recognizes this program's machine by its boot ID, unless Site.LocalNode or the
-// host name identifies it. A node that shares the boot ID but has another host name may be a
-// container. It can be maintained, but never shows a new boot.
+// checkNotOwnMachine refuses to stop a node that has this machine's boot ID. It leaves the node to
+// CheckNotLocal if Site.LocalNode is set or the host name matches. A node with the same boot ID but
+// another host name may be a container on this machine. It may be maintained, but not rebooted,
+// because its boot ID would never change.
 func (s *Site) checkNotOwnMachine(op Op, node string, id machine.Identity) error {
 	if !op.has(stopsNode) || !id.HasResponded() || s.LocalNode != "" || s.isLocal(node) {
 		return nil

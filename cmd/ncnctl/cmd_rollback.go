@@ -43,8 +43,8 @@ func printJobsToPause(w *console, p job.Preview) {
 
 // printPause says that a request has paused another job, and how to end that job.
 func (a *app) printPause(id, reason string) {
-	a.stderr.printParagraph("Job %s is paused, because %s. Nodes that are down finish. To end that job, run:",
-		id, reason)
+	a.stderr.printParagraph("Job %s is paused, because %s. It still completes the nodes that are down. "+
+		"To end that job, run:", id, reason)
 	a.stderr.printCommand(a.formatNcnctlCommand("cancel", id))
 }
 

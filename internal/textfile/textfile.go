@@ -44,7 +44,8 @@ func ResolvePath(dir, path string) (string, error) {
 		resolved = filepath.Join(dir, rest)
 	}
 
-	// Expanding would give a timer and an operator different journals, and so different locks.
+	// Variables differ between a timer and an operator's shell, so expanding them could give the
+	// two different journals, and thus different locks.
 	if shellExpansion.MatchString(rest) {
 		if _, err := os.Lstat(resolved); err != nil {
 			return "", fmt.Errorf("%s does not exist, and variables and ~USER are not expanded: "+

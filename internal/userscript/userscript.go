@@ -1,9 +1,9 @@
 // Package userscript runs the scripts that users write: those of actions, checks, conditions,
 // compute nodes and notifications.
 //
-// A script's text is sent as one line of standard input. On a command line, "pgrep -f" would find
-// the script itself. That line is read with the shell's read, so the script gets the rest of the
-// input, and no descriptor or file has to pass through ssh or sudo.
+// A script's text must stay off the command line, where "pgrep -f" would find it. It is therefore
+// sent as one line of standard input, which the shell's read consumes. The script gets the rest of
+// the input, and no descriptor or file has to pass through ssh or sudo.
 package userscript
 
 import (

@@ -29,7 +29,7 @@ type BMC struct {
 	// IsFromFailedRun is true if an earlier run may have left an override for Device.
 	IsFromFailedRun bool
 	// NeedsProof is true if the BMC may be another machine's, and nobody has accepted that risk.
-	// ShutdownStep then halts the node over SSH. A BMC that follows by reporting off is its own.
+	// ShutdownStep then halts the node over SSH. If the BMC then reports off, it is the node's.
 	NeedsProof bool
 }
 
