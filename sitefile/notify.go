@@ -16,8 +16,8 @@ import (
 
 // Notify is the command that the site runs when a job ends or needs manual intervention.
 type Notify struct {
-	// Run is a script for the machine that runs the job. It has the program's
-	// environment, and the variables that docs/reference/site-file.md lists.
+	// Run is a script for the machine that runs the job. It has the program's environment, and the
+	// variables that docs/reference/site-file.md lists.
 	Run     string             `json:"run"`
 	Timeout lifecycle.Duration `json:"timeout,omitzero"` // Default: 30s
 }
