@@ -10,6 +10,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/pathtree"
+	"github.com/ncnkit/lifecycle/internal/runenv"
 )
 
 // hostPathsAnnotation stores the [EvictedHostPaths], one "NAMESPACE/POD PATH" line for each.
@@ -22,7 +23,8 @@ const (
 
 // EvictedHostPaths returns the writable hostPath volumes that [Drain] has recorded in a Node's
 // annotations. Each path maps to the first pod that used it, as NAMESPACE/NAME. Beyond 64 KiB,
-// a directory that contains many of the paths is recorded in their place.
+// a directory that contains many of the paths is recorded in their place, and ",..." is appended
+// to its pod.
 //
 // An evicted pod leaves its data behind, so check these paths before you erase the node. The
 // annotation lifecycle.ncnkit.io/evicted-host-paths remains after the node is uncordoned, but is
@@ -119,5 +121,5 @@ func mergeHostPaths(recorded map[string]string, dir string) {
 	for _, name := range names {
 		delete(recorded, name)
 	}
-	recorded[dir] = pod
+	recorded[dir] = strings.TrimSuffix(pod, runenv.MergedPodsSuffix) + runenv.MergedPodsSuffix
 }

@@ -36,7 +36,7 @@ func TestEvictedHostPathsStayBounded(t *testing.T) {
 
 				recorded := kube.EvictedHostPaths(api.getNode(testNode).Annotations)
 				require.Equal(t, []string{"/data/ci", "/data/db", "/j", "/srv/new"}, slices.Sorted(maps.Keys(recorded)))
-				require.Equal(t, "ci/job", recorded["/data/ci"])
+				require.Equal(t, "ci/job,...", recorded["/data/ci"])
 			})
 		})
 	}

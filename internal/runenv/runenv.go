@@ -39,6 +39,10 @@ type ExecutionKey struct{}
 // use it to tell a pod that was skipped on purpose from one that was forgotten.
 type DrainPolicyKey struct{}
 
+// MergedPodsSuffix follows the pod's name if a drain has recorded a directory in place of the
+// hostPath volumes within it.
+const MergedPodsSuffix = ",..."
+
 // AwaitsPowerOnKey is the context key that marks the polls of a wait for a machine to be on. A
 // machine that still has power, but is about to lose it, must not end that wait.
 type AwaitsPowerOnKey struct{}

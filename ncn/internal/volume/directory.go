@@ -14,6 +14,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/jobscope"
 	"github.com/ncnkit/lifecycle/internal/pathtree"
+	"github.com/ncnkit/lifecycle/internal/runenv"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/staticpod"
 )
@@ -108,7 +109,11 @@ func listPodDirectories(pods []kube.Pod) (dirs []Volume) {
 				dirs = append(dirs, newStoreDirectory(rookDir, "Rook"))
 				continue
 			}
-			if holdsNoData(name) || isStaticPodConfiguration(p, name) {
+			mounted := name
+			if strings.HasSuffix(p.Name, runenv.MergedPodsSuffix) {
+				mounted = path.Join(name, "*") // only agents mount /var/lib itself, but its children hold data
+			}
+			if holdsNoData(mounted) || isStaticPodConfiguration(p, name) {
 				continue
 			}
 			dir := newDirectory(name, "the pod "+p.Namespace+"/"+p.Name)

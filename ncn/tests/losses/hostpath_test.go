@@ -1,6 +1,7 @@
 package losses_test
 
 import (
+	"fmt"
 	"io/fs"
 	"path"
 	"testing"
@@ -112,6 +113,34 @@ func TestEvictedHostPathIsRememberedUntilTheRebuild(t *testing.T) {
 		n.LosePower()
 		require.Empty(t, rig.RequireConsentError(t, n.RunOp(ncn.Rebuild), "unreachable").Losses)
 	})
+}
+
+func TestMergedHostPathsStillNeedConsent(t *testing.T) {
+	// A pod that mounts one of the first two directories itself is taken for a node agent.
+	for dir, needsConsent := range map[string]bool{"/": true, "/var/lib": true, "/var/log": false} {
+		t.Run(dir, func(t *testing.T) {
+			rig.RunOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, n *rig.NodeFixture) {
+				var paths []string
+				for i := range 300 { // too many for the annotation
+					paths = append(paths, path.Join(dir, fmt.Sprintf("%0250d", i)))
+				}
+				n.Kubernetes().AddWorkload(memkube.Workload{
+					Kind: "StatefulSet", Namespace: "shop", Name: "orders", Replicas: 1, On: []string{n.Name},
+					HostPaths: paths,
+				})
+				rig.WriteTable(t, n.Machine, paths[0], "rows")
+				n.MustRunOps(ncn.Drain)
+
+				err := n.RunOp(ncn.Rebuild)
+
+				if needsConsent {
+					require.ErrorContains(t, rig.RequireConsentError(t, err, "volume:"+dir), "shop/orders")
+					err = n.RunOp(ncn.Rebuild, ncn.Accept("volume:"+dir, rig.Reason))
+				}
+				require.NoError(t, err)
+			})
+		})
+	}
 }
 
 func TestBackupRemembersTheEvictedHostPathsOfADeletedNode(t *testing.T) {
