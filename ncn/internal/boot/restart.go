@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/runenv"
 	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
@@ -261,9 +262,11 @@ const powerOnHelp = "The node may be off. Check its BMC."
 func (r *Restart) PowerOnStep(before step.Check) lifecycle.Step {
 	return lifecycle.Step{
 		ID: stepid.PowerOn, Effect: lifecycle.Idempotent, Timeout: step.PowerTimeout,
-		Summary:      "power on " + r.Machine.Node.Name + " and verify that it is on",
-		Help:         powerOnHelp,
-		Done:         func(ctx context.Context) (bool, error) { return r.BMC.HasPowerState(ctx, power.On) },
+		Summary: "power on " + r.Machine.Node.Name + " and verify that it is on",
+		Help:    powerOnHelp,
+		Done: func(ctx context.Context) (bool, error) {
+			return r.BMC.HasPowerState(context.WithValue(ctx, runenv.AwaitsPowerOnKey{}, true), power.On)
+		},
 		Precondition: before,
 		Do:           r.BMC.turnOn,
 	}
