@@ -66,8 +66,10 @@ func isTimer(name string) bool { return strings.HasSuffix(name, ".timer") }
 
 // wasSkipped reports whether a condition has kept the unit from starting, as for one that runs only
 // after an update. The time distinguishes it from a unit whose dependency has failed.
+// Before systemd 248, only Result shows an unmet ExecCondition (systemd, pull request 18211).
 func (p properties) wasSkipped() bool {
-	return p["SubState"] == "dead" && p["ConditionResult"] == "no" && p["ConditionTimestampMonotonic"] != "0"
+	isUnmet := p["ConditionResult"] == "no" && p["ConditionTimestampMonotonic"] != "0"
+	return p["SubState"] == "dead" && (isUnmet || p["Result"] == "exec-condition")
 }
 
 // restarts returns how often systemd has restarted the service on its own.

@@ -59,6 +59,7 @@ func TestUnitThatChangesItsState(t *testing.T) {
 		"a script has not finished":      {"a.service", oneshot, "SubState=start", true},
 		"a script's dependency fails":    {"a.service", oneshot, notStarted, true},
 		"a script's condition is unmet":  {"a.service", oneshot, skipped, false},
+		"ExecCondition before 248":       {"a.service", oneshot, "SubState=dead Result=exec-condition", false},
 		"a script now remains active":    {"a.service", oneshot, exited, false},
 		"a script is disabled":           {"a.service", oneshot, notStarted + disabled, true},
 		"a script that only waits":       {"a-wait-online.service", oneshot, failed, false},

@@ -16,6 +16,6 @@ printf '%s\n%s \n\n' "$boot" "$running" # the space keeps an empty list from end
 
 properties=LoadState,SubState,InvocationID,NRestarts,ExecMainStartTimestamp,ExecMainStartTimestampMonotonic
 properties=$properties,ConditionResult,ConditionTimestampMonotonic,TriggeredBy,BusName,UnitFileState,FragmentPath
-properties=$properties,Type,ExecMainExitTimestampMonotonic,ActiveExitTimestampMonotonic,Conflicts
+properties=$properties,Type,ExecMainExitTimestampMonotonic,ActiveExitTimestampMonotonic,Conflicts,Result
 # shellcheck disable=SC2086
 systemctl show --no-pager -p $properties -- $boot $running $given
