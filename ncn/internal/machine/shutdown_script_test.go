@@ -90,3 +90,30 @@ func TestOnlyAWaiverOverridesTheRefusalOfLogind(t *testing.T) {
 		})
 	}
 }
+
+func TestInspectReportsADelayedShutdown(t *testing.T) {
+	tests := map[string]struct {
+		busctl string
+		want   bool
+	}{
+		"running":          {"echo b false", false},
+		"no logind":        {"exit 1", false},
+		"logind hangs":     {"exec sleep 600", false},
+		"delayed shutdown": {"echo b true", true},
+	}
+
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			root := t.TempDir()
+			writeFilesUnderRoot(t, root, map[string]string{
+				"/proc/sys/kernel/random/boot_id": "b", "/proc/cmdline": "c", "/run/systemd/inhibit/1": "MODE=delay",
+				"/bin/busctl": "#!/bin/sh\n" + tt.busctl + "\n",
+			})
+
+			id, _, err := parseIdentity([]byte(runScriptUnderRoot(t, root, "ncn.inspect", "\n")))
+
+			require.NoError(t, err)
+			require.Equal(t, tt.want, id.Stopping)
+		})
+	}
+}

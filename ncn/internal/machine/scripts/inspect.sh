@@ -62,7 +62,15 @@ if { [ -e /run/cloud-init/enabled ] || { [ -e /run/cloud-init/status.json ] && [
 else
   printf 'cloud-init finished\n'
 fi
-if [ -e /run/systemd/shutdown/scheduled ] || [ "$(systemctl is-system-running 2>/dev/null)" = stopping ]; then
+# While a delay inhibitor, such as the kubelet's, holds up a shutdown, only logind knows of it. A logind or D-Bus that
+# hangs must not make the node look unreachable.
+is_shutdown_delayed() {
+  [ -d /run/systemd/inhibit ] &&
+    [ "$(timeout 2 busctl get-property org.freedesktop.login1 /org/freedesktop/login1 org.freedesktop.login1.Manager \
+      PreparingForShutdown 2>/dev/null)" = 'b true' ]
+}
+if [ -e /run/systemd/shutdown/scheduled ] || [ "$(systemctl is-system-running 2>/dev/null)" = stopping ] ||
+  is_shutdown_delayed; then
   printf 'system stopping\n'
 fi
 # Kubespray and CSM run etcd from this systemd unit, outside Kubernetes. A distribution's package installs the unit
