@@ -21,6 +21,8 @@ func TestNodeScriptsSyncOnlyTheirOwnFiles(t *testing.T) {
 
 			require.NoError(t, err)
 			require.NotRegexp(t, `(?m)^([^#\n]*[\s;&|(])?sync($|;| [^-])`, string(text), path)
+			// On older kernels, fdatasync of a directory may not commit a rename (fs/ext4/fsync.c).
+			require.NotRegexp(t, `\bmv .*\n\s*sync -d`, string(text), path)
 		}
 	}
 }

@@ -13,4 +13,4 @@ rm -f /run/lifecycle-kubeadm/join.json /run/lifecycle-kubeadm/output # left if j
 echo finished >"$dir/stage.new"
 sync -d "$flags" "$dir/stage.new"
 mv "$dir/stage.new" "$dir/stage"
-sync -d "$dir"
+sync -f "$dir"

@@ -18,7 +18,7 @@ record() {
   echo "$2" >"$dir/$1.new"
   sync -d "$dir/$1.new"
   mv "$dir/$1.new" "$dir/$1"
-  sync -d "$dir"
+  sync -f "$dir"
 }
 
 # The first boot may still be starting the container runtime, or installing kubeadm.

@@ -9,4 +9,4 @@ mkdir -p "${mark%/*}"
 printf '%s %s %s\n' "$stage" "$backup" "$image" >"$mark.new"
 sync -d "$mark.new"
 mv -f "$mark.new" "$mark"
-sync -d "${mark%/*}" /var/lib
+sync -f "$mark"
