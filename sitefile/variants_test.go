@@ -117,3 +117,9 @@ func TestFirstCertificateAfterAByteOrderMarkIsTrusted(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, response.Body.Close())
 }
+
+func TestLeadingZerosThatDoNotChangeANumberAreAccepted(t *testing.T) {
+	_, err := loadText(t, filepath.Join(t.TempDir(), "site.yaml"), twoHosts+"limits: {maxUnavailable: 002}\n")
+
+	require.NoError(t, err)
+}
