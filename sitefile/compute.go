@@ -89,7 +89,7 @@ func (s *Site) configureComputeUpgrades() {
 		return
 	}
 
-	shell := direct.Shell{Runner: slurm.Local{}}
+	shell := direct.Shell{Runner: localRunner{s.kubectlEnv}}
 	if f.Slurm != "" {
 		shell = direct.Shell{Runner: s.exec, Host: lifecycle.Node{Name: f.Slurm, Addr: f.Nodes[f.Slurm].Addr}}
 	}

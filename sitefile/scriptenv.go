@@ -2,12 +2,16 @@ package sitefile
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"syscall"
 
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/crus/slurm"
 	"github.com/ncnkit/lifecycle/kube/kubeclient"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -23,7 +27,8 @@ func readEnv(names ...string) (env []string) {
 }
 
 func (f *File) hasControllerScripts() bool {
-	return f.Notify != nil ||
+	hasComputeScripts := f.Slurm == "" && f.Compute.Reboot+f.Compute.Image+f.Compute.Health != ""
+	return f.Notify != nil || hasComputeScripts ||
 		slices.ContainsFunc(f.Actions, func(a Action) bool { return a.Host == ncn.Controller }) ||
 		slices.ContainsFunc(f.Checks, func(c Check) bool { return c.Host == ncn.Controller })
 }
@@ -56,8 +61,18 @@ func (s *Site) configureKubectl() error {
 	return nil
 }
 
+// localRunner runs the scripts for compute nodes on the controller, with additional variables.
+type localRunner struct{ env []string }
+
+// Run implements [slurm.Runner].
+func (r localRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
+	cmd.Script = strings.Repeat(`IFS= read -r _variable; export "$_variable"; `, len(r.env)) + cmd.Script
+	cmd.Args = slices.Concat(r.env, cmd.Args)
+	return slurm.Local{}.Run(ctx, node, cmd)
+}
+
 // writeContextFile writes a temporary kubeconfig that has only a current context.
-func (s *Site) writeContextFile(context string) (path string, err error) {
+func (s *Site) writeContextFile(name string) (path string, err error) {
 	dir, err := os.MkdirTemp("", "lifecycle-context-")
 	if err != nil {
 		return "", err
@@ -69,7 +84,7 @@ func (s *Site) writeContextFile(context string) (path string, err error) {
 	// kubectl ignores a missing file. systemd-tmpfiles spares a locked directory: tmpfiles.d(5).
 	_ = syscall.Flock(int(s.contextDir.Fd()), syscall.LOCK_SH|syscall.LOCK_NB)
 	path = filepath.Join(dir, "kubeconfig")
-	text := fmt.Appendf(nil, "apiVersion: v1\nkind: Config\ncurrent-context: %q\n", context)
+	text := fmt.Appendf(nil, "apiVersion: v1\nkind: Config\ncurrent-context: %q\n", name)
 	return path, os.WriteFile(path, text, 0o600)
 }
 

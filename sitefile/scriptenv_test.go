@@ -98,3 +98,14 @@ func TestContextThatCannotBePassedToScriptsIsAnError(t *testing.T) {
 
 	require.ErrorContains(t, err, "TMPDIR")
 }
+
+func TestComputeScriptDoesNotReachAnotherCluster(t *testing.T) {
+	t.Setenv("KUBECONFIG", "production")
+	site, err := loadBesideKubeconfig(t, staging+`compute: {reboot: x, image: 'printf %s "$KUBECONFIG"'}`)
+	require.NoError(t, err)
+
+	files, err := site.Compute.Image(t.Context(), "cn1")
+
+	require.NoError(t, err)
+	require.Equal(t, "https://127.0.0.1:1/staging", findServer(t, files))
+}
