@@ -1,6 +1,7 @@
 package lifecycle
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -66,6 +67,15 @@ func (c *credentialsFile) lookupCredential(ctx context.Context, name string) (Cr
 	e := entries[name]
 	if e == nil || e.Password == "" {
 		return Credential{}, NotFound.Errorf("%s has no password for %q: add it", c.path, name)
+	}
+	// json.Unmarshal has kept only the last entry with this name. It has also checked the syntax.
+	decoder := json.NewDecoder(bytes.NewReader(data))
+	for _, _ = decoder.Token(); decoder.More(); {
+		var other entry
+		key, _ := decoder.Token()
+		if err := decoder.Decode(&other); err != nil || key == name && other != *e {
+			return Credential{}, Invalid.Errorf("%s has different entries for %q: keep only one", c.path, name)
+		}
 	}
 	if strings.ContainsRune(e.Username+e.Password, utf8.RuneError) { // a wrong password can lock the account
 		return Credential{}, Invalid.Errorf("%s has invalid characters in %q: save it as UTF-8", c.path, name)

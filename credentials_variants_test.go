@@ -49,3 +49,17 @@ func TestTokenFileWithAByteOrderMark(t *testing.T) {
 		})
 	}
 }
+
+// A copied entry whose name was not changed would send one BMC's password to another.
+func TestCredentialWithTwoDifferentEntriesIsRefused(t *testing.T) {
+	credentials := lifecycle.NewCredentialsFile(writeSecretFile(t, `{
+		"bmc/n1": {"password": "one"}, "bmc/n1": {"password": "two"},
+		"bmc/n3": {"password": "three"}, "bmc/n3": {"password": "three"}}`))
+
+	_, differentErr := credentials.Credential(t.Context(), "bmc/n1")
+	_, equalErr := credentials.Credential(t.Context(), "bmc/n3")
+
+	require.ErrorIs(t, differentErr, lifecycle.Invalid)
+	require.ErrorContains(t, differentErr, `different entries for "bmc/n1"`)
+	require.NoError(t, equalErr)
+}
