@@ -18,6 +18,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/spelling"
 	"github.com/ncnkit/lifecycle/internal/yamlfile"
 	"github.com/ncnkit/lifecycle/job/rollout"
 )
@@ -200,7 +201,7 @@ func exampleValue(key string, t reflect.Type) string {
 // suggestKey returns advice for a key that the struct t does not have.
 func suggestKey(unknown string, t reflect.Type) string {
 	names, types := keysOf(t)
-	distance := func(name string) int { return editDistance(strings.ToLower(unknown), strings.ToLower(name)) }
+	distance := func(name string) int { return spelling.Distance(strings.ToLower(unknown), strings.ToLower(name)) }
 	nearest := slices.MinFunc(names, func(a, b string) int { return distance(a) - distance(b) })
 	if distance(nearest) <= 1 {
 		return fmt.Sprintf("did you mean %q?", nearest)
@@ -223,23 +224,4 @@ func suggestKey(unknown string, t reflect.Type) string {
 		return "valid keys: " + strings.Join(names, ", ")
 	}
 	return "docs/reference/site-file.md lists the keys"
-}
-
-// editDistance returns the Levenshtein distance between a and b.
-func editDistance(a, b string) int {
-	row := make([]int, len(b)+1)
-	for j := range row {
-		row[j] = j
-	}
-	for i := range len(a) {
-		diagonal := row[0]
-		row[0]++
-		for j := range len(b) {
-			if a[i] != b[j] {
-				diagonal++
-			}
-			diagonal, row[j+1] = row[j+1], min(diagonal, row[j]+1, row[j+1]+1)
-		}
-	}
-	return row[len(b)]
 }

@@ -16,6 +16,10 @@ rules:
   - apiGroups: [policy]
     resources: [poddisruptionbudgets]
     verbs: [list]
+  # whether a namespace that a drain skips is misspelled
+  - apiGroups: [""]
+    resources: [namespaces]
+    verbs: [list]
   # the selector of a workload, and whether it was deleted or scaled down during a reboot
   - apiGroups: [apps]
     resources: [daemonsets, replicasets, statefulsets]

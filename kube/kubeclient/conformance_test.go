@@ -152,6 +152,7 @@ func runRebuildChecks(t *testing.T, cluster *fakes.Cluster, api kube.API) {
 	require.NoError(t, cluster.Kubernetes().SetObject(kube.Object{JSON: []byte(`{"apiVersion": "longhorn.io/v1beta2",
 		"kind": "Replica", "metadata": {"namespace": "longhorn-system", "name": "a"}}`)}))
 	spec := ncn.Spec{Op: ncn.OpRebuild, Role: ncn.Worker, Hosts: []string{"ncn-w003"}}
+	spec.Drain = &ncn.DrainArgs{Namespaces: map[string]kube.Rule{"monitoring": {Action: kube.Skip}}}
 	preview, _ := job.New(site.Journal, ncn.Kind(site)).Preview(ctx, spec, job.SkipSteps())
 	require.NoError(t, preview.Err())
 }

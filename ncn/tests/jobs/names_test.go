@@ -171,3 +171,62 @@ func TestPolicyNamesOnlyGroupsThatExist(t *testing.T) {
 		})
 	}
 }
+
+func TestMisspelledNamespaceIsNotEvicted(t *testing.T) {
+	tests := map[string]struct {
+		skip      []string
+		isRefused bool
+	}{
+		"misspelled":              {[]string{"bach"}, true},
+		"only in other clusters":  {[]string{"monitoring"}, false},
+		"similar, but exists":     {[]string{"batches"}, false},
+		"similar one also spared": {[]string{"bach", "batch"}, false},
+	}
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				cluster, hasPod := newClusterWithBatchPod(t)
+				cluster.Kubernetes().AddWorkload(memkube.Workload{
+					Kind: "Deployment", Namespace: "batches", Name: "render", Replicas: 1, On: []string{"worker2"},
+				})
+				drain := &ncn.DrainArgs{Namespaces: map[string]kube.Rule{}}
+				for _, namespace := range tt.skip {
+					drain.Namespaces[namespace] = kube.Rule{Action: kube.Skip}
+				}
+
+				err := ncn.Drain(t.Context(), cluster.Site().Host("worker1"), ncn.Spec{Drain: drain})
+
+				if !tt.isRefused {
+					require.NoError(t, err)
+					return
+				}
+				require.ErrorIs(t, err, lifecycle.Invalid)
+				require.ErrorContains(t, err, "did you mean batch?")
+				require.True(t, hasPod())
+			})
+		})
+	}
+}
+
+type withoutNamespaceAccess struct{ kube.API }
+
+func (api withoutNamespaceAccess) Objects(ctx context.Context, q kube.ObjectQuery) ([]kube.Object, error) {
+	if q.Resource == "namespaces" {
+		return nil, lifecycle.Denied.Errorf("namespaces is forbidden")
+	}
+	return api.API.Objects(ctx, q)
+}
+
+func TestSkippingANamespaceNeedsNoPermissionToListThem(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster, hasPod := newClusterWithBatchPod(t)
+		site := cluster.Site()
+		site.Kube = withoutNamespaceAccess{site.Kube}
+		drain := &ncn.DrainArgs{Namespaces: map[string]kube.Rule{"batch": {Action: kube.Skip}}}
+
+		err := ncn.Drain(t.Context(), site.Host("worker1"), ncn.Spec{Drain: drain})
+
+		require.NoError(t, err)
+		require.True(t, hasPod())
+	})
+}
