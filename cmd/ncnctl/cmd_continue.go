@@ -64,7 +64,7 @@ func (c *continueCmd) Run(ctx context.Context, a *app, jobs *job.Service) error 
 
 	var updated job.Spec
 	if c.Recovery.isEmpty() && len(c.Waive) == 0 {
-		err = c.waitOrConfirm(ctx, a, jobs, before)
+		err = c.waitOrConfirm(ctx, a, jobs, before, host)
 	} else {
 		updated, err = c.confirmDecisions(ctx, a, jobs, before)
 	}
@@ -122,7 +122,7 @@ func (c *continueCmd) finishCanceling(ctx context.Context, a *app, jobs *job.Ser
 
 // waitOrConfirm returns nil once the job may be continued. It waits for an open job that is
 // stopping, and may prompt for a job that has ended. It changes nothing.
-func (c *continueCmd) waitOrConfirm(ctx context.Context, a *app, jobs *job.Service, s job.Status) error {
+func (c *continueCmd) waitOrConfirm(ctx context.Context, a *app, jobs *job.Service, s job.Status, host string) error {
 	if s.State == lifecycle.StateDone { // Continue returns an error for this job
 		return nil
 	}
@@ -130,21 +130,25 @@ func (c *continueCmd) waitOrConfirm(ctx context.Context, a *app, jobs *job.Servi
 		return errorWithAdvice(err, a.formatNcnctlCommand("show", s.ID))
 	}
 
-	if s.State == lifecycle.StateOpen {
-		if !s.Stopped {
-			return nil
-		}
-		return jobs.WaitStopped(ctx, s.ID) // an owner that is stopping would not continue
-	}
-
 	spec, err := job.SpecOf[ncn.Spec](s)
 	erases := err == nil && spec.Op.Erases()
 	hasFullID := s.ID == c.Job // a node name or a prefix may select a job that is weeks old
-	if hasFullID && !erases {
-		return nil
+	if s.State != lifecycle.StateOpen && (erases || !hasFullID) {
+		a.printReopening(ctx, s, nil)
+		return a.askConfirmation(ctx, c.confirmFlag, a.describeReopening(s), jobNodeNames(s))
 	}
-	a.printReopening(ctx, s, nil)
-	return a.askConfirmation(ctx, c.confirmFlag, a.describeReopening(s), jobNodeNames(s))
+
+	// There is no prompt, but a --confirm must name the job's nodes, or those in the arguments.
+	named, _ := lifecycle.ExpandHosts(c.prependHost(host)...)
+	if len(c.Confirm) > 0 && (len(named) == 0 || !a.isConfirmation(c.Confirm, named)) {
+		if err := a.askConfirmation(ctx, c.confirmFlag, "", jobNodeNames(s)); err != nil {
+			return err
+		}
+	}
+	if s.State == lifecycle.StateOpen && s.Stopped {
+		return jobs.WaitStopped(ctx, s.ID) // an owner that is stopping would not continue
+	}
+	return nil
 }
 
 // describeReopening returns a text such as "continue the rebuild of worker2 in cluster lab".

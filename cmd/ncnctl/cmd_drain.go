@@ -149,7 +149,10 @@ func (c *drainCmd) printDryRun(ctx context.Context, a *app, s *sitefile.Site, ar
 	if err := a.printInOutputFormat(data, func() { a.printDryRunSummary(review, verdict) }); err != nil {
 		return err
 	}
-	return verdict
+	if verdict != nil {
+		return verdict
+	}
+	return a.checkOptionalConfirmation(ctx, c.confirmFlag, review)
 }
 
 // printDrainPredictions prints the pods and the checks of each node.

@@ -28,12 +28,18 @@ func (a *app) confirmRequest(ctx context.Context, flag confirmFlag, r jobReview)
 }
 
 // checkOptionalConfirmation compares --confirm with the nodes of a request that has no prompt, such
-// as a backup, so that the flag protects a script from the wrong site there too.
+// as a backup or a dry run, so that the flag protects a script from the wrong site there too.
 func (a *app) checkOptionalConfirmation(ctx context.Context, flag confirmFlag, r jobReview) error {
 	spec, isForNodes := r.Spec.(ncn.Spec)
-	if len(flag.Confirm) == 0 || !isForNodes || a.isConfirmation(flag.Confirm, spec.Hosts) {
+	switch {
+	case len(flag.Confirm) == 0, isForNodes && a.isConfirmation(flag.Confirm, spec.Hosts):
+		return nil
+	case len(r.hosts) > 0:
+		return a.confirmRequest(ctx, flag, r)
+	case !isForNodes:
 		return nil
 	}
+
 	var hosts []string
 	for _, host := range spec.Hosts {
 		hosts = append(hosts, inventoryName(ctx, a.site.NCN, host))

@@ -315,6 +315,23 @@ func TestBackupComparesConfirmWithItsNodes(t *testing.T) {
 	})
 }
 
+func TestWrongConfirmIsRefusedWithoutAPrompt(t *testing.T) {
+	for _, command := range []string{"reboot worker3 --dry-run", "drain worker3 --dry-run", "continue queued"} {
+		t.Run(command, func(t *testing.T) {
+			onPlainCluster(t, sixNodes, func(o operator) {
+				if command == "continue queued" {
+					o.queueDrain("queued", "worker3")
+				}
+
+				_, stderr := o.expect(exitRefused, command+" --confirm production:1")
+
+				require.Contains(o.t, stderr, "does not confirm")
+				o.expect(exitOK, command+" --confirm worker3")
+			})
+		})
+	}
+}
+
 // queueDrain submits a job that nobody runs.
 func (o operator) queueDrain(id string, nodes ...string) {
 	_, err := o.newServer().Submit(o.t.Context(), ncn.Spec{Op: ncn.OpDrain, Hosts: nodes}, job.WithID(id))

@@ -62,7 +62,10 @@ func (a *app) runRequest(ctx context.Context, flags jobFlags, review func(*job.S
 
 	switch {
 	case flags.DryRun:
-		return a.printDryRun(r)
+		if err := a.printDryRun(r); err != nil {
+			return err
+		}
+		return a.checkOptionalConfirmation(ctx, flags.confirmFlag, r)
 	case r.Err() != nil:
 		return a.refusalWithAdvice(r.Preview)
 	case r.skipsAllNodes():
