@@ -35,7 +35,7 @@ var (
 	shellPattern = regexp.MustCompile(`^#!((?:.*?[/ \t])??(?:(ba|k|z)|d?a)?sh)([ \t].*)?\n`)
 	// bashPattern matches the syntax of bash that dash runs with another meaning instead of
 	// stopping: &> starts a background job, and [[, (( and [ a == b ] are always false.
-	bashPattern = regexp.MustCompile(`&>|\[\[\s|(^|[\s;])\(\(|\[ [^]\n]* == `)
+	bashPattern = regexp.MustCompile(`&>|\[\[\s|(^|[\s;])\(\(|\[ [^]\n]* == |\btest [^;&|\n]* == `)
 )
 
 // normalize returns the text that an editor shows for a script that was saved on Windows.

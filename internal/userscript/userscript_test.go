@@ -80,6 +80,7 @@ func TestNoVariantOfAScriptIsMisread(t *testing.T) {
 		"&> with #!/bin/sh": {script: "#!/bin/sh\nfalse &>/dev/null", status: 1},
 		"&> with sh -e":     {script: "#! /usr/bin/env sh -e\nfalse &>/dev/null\ntrue", status: 1},
 		"[[":                {script: "if [[ a = a ]]; then exit 3; fi", status: 3},
+		"test ==":           {script: "if test a == a; then exit 3; fi", status: 3},
 		"==":                {script: "if [ a == a ]; then exit 3; fi", status: 3},
 	}
 
