@@ -95,6 +95,8 @@ func (r *Restart) ShutdownStep(before ...step.Check) lifecycle.Step {
 	s := r.CutPowerStep(before...)
 	if r.BMC.NeedsProof {
 		s.Summary = "shut down " + r.Machine.Node.Name + " over SSH, and verify that its BMC then reports off"
+		// A BMC that already reports off would pass the proof.
+		s.Precondition = step.ChainChecks(s.Precondition, r.BMC.CheckLogin)
 		s.Do = r.haltAndProveWiring
 		return s
 	}

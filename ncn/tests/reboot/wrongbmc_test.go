@@ -87,6 +87,27 @@ func TestMistypedBMCAddressStopsNoOtherMachine(t *testing.T) {
 	}
 }
 
+// A BMC that reports off from the start would pass the proof without following anything.
+func TestBMCOfAMachineThatIsOffProvesNothing(t *testing.T) {
+	for name, run := range map[string]rig.Operation{"power off": ncn.PowerOff, "power cycle": ncn.PowerCycle} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				cluster := fakes.NewCluster(t, fakes.Layout{Kubeadm: true, Masters: 1, Workers: 3, Standalone: 1})
+				require.NoError(t, ncn.PowerOff(t.Context(), cluster.Site().Host("host1")))
+				site := mistypeBMC(t, cluster, "worker2", "host1")
+				site.Limits.MaxUnavailable = 2
+				require.NoError(t, ncn.Drain(t.Context(), site.Host("worker2")))
+				commands := rig.CountCalls(cluster, fakes.PowerSet, "")
+
+				err := run(t.Context(), site.Host("worker2"))
+
+				require.ErrorContains(t, err, "correct the BMC's address")
+				require.Equal(t, commands, rig.CountCalls(cluster, fakes.PowerSet, ""), "host1 stays off")
+			})
+		})
+	}
+}
+
 // The node is unreachable by then, and such a node's BMC is normally trusted.
 func TestBMCThatHasFailedItsProofStaysUnused(t *testing.T) {
 	const node, bystander = "ncn-w002", "ncn-w003"
