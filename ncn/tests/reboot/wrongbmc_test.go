@@ -111,7 +111,7 @@ func TestBMCOfAMachineThatIsOffProvesNothing(t *testing.T) {
 // The node is unreachable by then, and such a node's BMC is normally trusted.
 func TestBMCThatHasFailedItsProofStaysUnused(t *testing.T) {
 	const node, bystander = "ncn-w002", "ncn-w003"
-	for _, op := range []ncn.Op{ncn.OpReboot, ncn.OpPowerCycle} {
+	for _, op := range []ncn.Op{ncn.OpReboot, ncn.OpPowerCycle, ncn.OpPowerOff} {
 		t.Run(string(op), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				cluster := rig.NewClusterWithViolations(t, fakes.Layout{Masters: 1, Workers: 5}, "the address is wrong",
@@ -133,9 +133,8 @@ func TestBMCThatHasFailedItsProofStaysUnused(t *testing.T) {
 
 				require.NoError(t, jobs.Continue(t.Context(), "j"))
 				require.ErrorContains(t, jobs.Execute(t.Context(), "j"), "stayed on")
-				if op == ncn.OpReboot {
-					require.ErrorContains(t, ncn.Reboot(t.Context(), site.Host(node)), "stayed on")
-				}
+				require.ErrorContains(t, ncn.PowerCycle(t.Context(), site.Host(node)), "stayed on")
+				require.ErrorContains(t, ncn.Reboot(t.Context(), site.Host(node)), "stayed on")
 
 				require.Zero(t, countStopCommands(cluster))
 				site.Inventory = cluster // with the right address
