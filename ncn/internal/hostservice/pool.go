@@ -13,5 +13,8 @@ func (s Sample) Serves(name string) bool {
 	return unit.isIdle() || unit.isRunning() && !unit.keepsRestarting(restartLoopPeriod)
 }
 
-// HasFailed reports whether a service has failed, or is waiting for a restart.
-func (s Sample) HasFailed(name string) bool { return s.units[name].hasFailed() }
+// HasFailed reports whether a service has failed, or is in a restart loop.
+func (s Sample) HasFailed(name string) bool {
+	unit := s.units[name]
+	return unit.hasFailed() || unit.isRunning() && unit.keepsRestarting(restartLoopPeriod)
+}

@@ -51,6 +51,7 @@ func TestWhichHostIsTheLastToServe(t *testing.T) {
 		isBlocked bool
 	}{
 		"it has failed on the other host": {[]fakes.Unit{works, fails}, true},
+		"the other host's keeps crashing": {[]fakes.Unit{works, loops}, true},
 		"a third host is in a crash loop": {[]fakes.Unit{works, fails, loops}, true},
 		"it works on a third host":        {[]fakes.Unit{works, fails, works}, false},
 		"it has failed everywhere":        {[]fakes.Unit{fails, fails}, false},
