@@ -128,3 +128,33 @@ func TestLastServingHost(t *testing.T) {
 		})
 	}
 }
+
+func TestServiceThatFailsElsewhereAfterPlanning(t *testing.T) {
+	rig.Subtest(t, "during an action", sshOnly(2), func(t *testing.T, f *rig.Fixture) {
+		installNginx(f, fakes.Unit{}, fakes.Unit{})
+		download := f.AddAction("download", ncn.BeforeDisruption, func(context.Context, ncn.Task) error {
+			f.Machine("host2").SetUnit("nginx.service", fakes.Unit{Fails: true})
+			return nil
+		})
+
+		err := f.Reboot("host1", download)
+
+		require.ErrorContains(t, err, "nginx.service has failed on host2")
+		require.Empty(t, listRebooted(f))
+
+		f.Machine("host2").SetUnit("nginx.service", fakes.Unit{})
+
+		require.NoError(t, f.Reboot("host1"))
+	})
+
+	rig.Subtest(t, "while no process runs the job", sshOnly(2), func(t *testing.T, f *rig.Fixture) {
+		installNginx(f, fakes.Unit{}, fakes.Unit{})
+		run := rig.StopOpAfter(t, "safe-to-stop", ncn.Reboot, f.Site.Host("host1"))
+		f.Machine("host2").SetUnit("nginx.service", fakes.Unit{Fails: true})
+
+		err := rig.ResumeRun(t.Context(), f.Site, run)
+
+		require.ErrorContains(t, err, "nginx.service has failed on host2")
+		require.Empty(t, listRebooted(f))
+	})
+}
