@@ -186,7 +186,7 @@ func (s *Site) blameUnreachable(ctx context.Context, host string) rollout.Blame 
 		return rollout.BlameUnknown
 	}
 
-	if s.acceptsLogin(ctx, node) {
+	if s.tryLogin(ctx, node) == nil {
 		return rollout.BlameUnknown
 	}
 	if s.anyNodeAcceptsLogin(ctx) {
@@ -201,19 +201,18 @@ func (s *Site) anyNodeAcceptsLogin(ctx context.Context) bool {
 	nodes, _ := s.Inventory.Nodes(ctx) // a failing inventory is a cluster-wide fault too
 	tries := min(len(nodes), maxTries)
 	for i := range tries {
-		if s.acceptsLogin(ctx, nodes[i*len(nodes)/tries]) {
+		if s.tryLogin(ctx, nodes[i*len(nodes)/tries]) == nil {
 			return true
 		}
 	}
 	return false
 }
 
-func (s *Site) acceptsLogin(ctx context.Context, node lifecycle.Node) bool {
-	err := callWithTimeout(ctx, func(ctx context.Context) error {
+func (s *Site) tryLogin(ctx context.Context, node lifecycle.Node) error {
+	return callWithTimeout(ctx, func(ctx context.Context) error {
 		_, err := s.newMachine(node).Inspect(ctx)
 		return err
 	})
-	return err == nil
 }
 
 // neededGroups returns [rollout.Rollout.Needs]. In a reboot the masters go first, but the workers

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/printable"
 )
 
 // poolProber finds the unreachable standalone hosts of a job, because no cluster tracks them. It is
@@ -18,13 +19,16 @@ type poolProber struct {
 
 	isReachable  map[string]bool // the result of each host's last probe
 	wasReachable map[string]bool // isReachable when the round began
-	rounds       int
-	roundBegan   time.Time
-	unprobed     []string // the rest of a round that ran out of time
+	// causes holds the first error of each outage. Later ones may differ only in a port number, and
+	// the job records every change of its reason to wait.
+	causes     map[string]string
+	rounds     int
+	roundBegan time.Time
+	unprobed   []string // the rest of a round that ran out of time
 }
 
 func (b batch) newPoolProber() *poolProber {
-	p := &poolProber{site: b.site, isReachable: map[string]bool{}}
+	p := &poolProber{site: b.site, isReachable: map[string]bool{}, causes: map[string]string{}}
 	for _, m := range b.members {
 		if m.Role == lifecycle.Standalone {
 			p.hosts = append(p.hosts, m.Host)
@@ -86,27 +90,33 @@ func (p *poolProber) beginRound() {
 // probe logs in to the hosts, and returns those left unprobed when ctx ended. They must not count
 // as unreachable, because the scheduler starts an unavailable host even if the limit is used up.
 func (p *poolProber) probe(ctx context.Context, hosts []string) (unprobed []string) {
-	type result struct{ isReachable, isCutShort bool }
+	type result struct {
+		err        error
+		isCutShort bool
+	}
 	results := mapParallel(hosts, func(host string) result {
 		if ctx.Err() != nil {
 			return result{isCutShort: true}
 		}
 		node, err := p.site.findNode(ctx, host)
 		if errors.Is(err, lifecycle.NotFound) { // A retired host does not count against the limit.
-			return result{isReachable: true}
+			return result{}
 		}
-		if err == nil && p.site.acceptsLogin(ctx, node) {
-			return result{isReachable: true}
+		if err == nil {
+			err = p.site.tryLogin(ctx, node)
 		}
-		return result{isCutShort: hasExpired(ctx)}
+		return result{err: err, isCutShort: err != nil && hasExpired(ctx)}
 	})
 
 	for i, host := range hosts {
 		if results[i].isCutShort {
 			unprobed = append(unprobed, host)
-		} else {
-			p.isReachable[host] = results[i].isReachable
+			continue
 		}
+		if p.isReachable[host] || p.causes[host] == "" {
+			p.causes[host] = printable.SanitizeLine(lifecycle.CauseText(results[i].err), 500)
+		}
+		p.isReachable[host] = results[i].err == nil
 	}
 	return unprobed
 }
@@ -125,7 +135,7 @@ func (p *poolProber) report(hosts, unprobed []string) (out []lifecycle.Disruptio
 	}
 	for _, host := range hosts {
 		if !p.isReachable[host] {
-			out = append(out, lifecycle.Disruption{Host: host, Reason: "unreachable"})
+			out = append(out, lifecycle.Disruption{Host: host, Reason: "unreachable: " + p.causes[host]})
 		}
 	}
 	return out, nil

@@ -75,3 +75,13 @@ func TestPowerCycleRevivesAReadyNodeWhoseSSHDHangs(t *testing.T) {
 		require.Positive(t, rig.CountCalls(f.Cluster, fakes.PowerSet, "on"))
 	})
 }
+
+func TestPoolThatWaitsForAHostNamesItsProxysError(t *testing.T) {
+	rig.Run(t, fakes.Layout{Standalone: 2, NoBMC: true}, func(t *testing.T, f *rig.Fixture) {
+		f.Site.Exec = tunnel{f.Site.Exec, func(node string) bool { return node == "host2" }}
+
+		err := f.Run(ncn.OpReboot, "host1", "host2")
+
+		require.Regexp(t, `the limit is 1: host2 \(unreachable: .*`+proxyMessage, err)
+	})
+}
