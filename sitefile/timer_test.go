@@ -15,6 +15,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/test/rig"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -41,6 +42,7 @@ func withReportedTimerOn(t *testing.T, layout fakes.Layout, test func(*testing.T
 
 	synctest.Test(t, func(t *testing.T) {
 		cluster := fakes.NewCluster(t, layout)
+		rig.HideCSM(cluster)
 		require.NoError(t, cluster.Machine(worker).PutFile("/run/reboot-required", fakes.File{Mode: 0o644}))
 
 		// The script fails while the file "broken" exists.

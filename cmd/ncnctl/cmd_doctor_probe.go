@@ -36,11 +36,12 @@ func checkProbePod(ctx context.Context, s *ncn.Site, nodes []lifecycle.Node) err
 		return err
 	}
 	if errors.Is(err, lifecycle.NotFound) { // RBAC is checked first, so no binding is missing
-		return doctorWarning("Reboots do not need the probe pod. To let maintain check that a node can start pods, " +
-			"create its namespace with `kubectl apply -f deploy/clusterrole.yaml`")
+		return doctorWarning("Reboots do not need the probe pod, but maintain is refused without it. " +
+			"Create its namespace with `kubectl apply -f deploy/clusterrole.yaml`")
 	}
 
-	problem := "maintain cannot check that a node can start pods: " + formatCause(err, nodes[i].Name)
+	problem := "maintain is refused, because it cannot check that a node can start pods: " +
+		formatCause(err, nodes[i].Name)
 	match := deniedUser.FindStringSubmatch(err.Error())
 	if match == nil { // admission control, which runs only after RBAC has allowed the pod
 		return doctorWarning(problem + ". To enable the check, exempt the namespace lifecycle-probe from that rule.")

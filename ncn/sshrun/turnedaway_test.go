@@ -76,6 +76,6 @@ func TestJumpHostThatTurnsUsAwayIsATemporaryFault(t *testing.T) {
 		_, err := runner.Run(t.Context(), lifecycle.Node{Name: "host1"}, newCommand("true"))
 
 		require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err))
-		require.ErrorContains(t, err, "turns us away")
+		require.ErrorContains(t, err, "refuses new connections")
 	})
 }
