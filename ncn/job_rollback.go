@@ -95,19 +95,12 @@ func (b batch) checkImageNotRejected(ctx context.Context) error {
 	if b.job == "" || isNil(b.site.Journal) {
 		return nil
 	}
-	newestFirst, err := b.site.Journal.Find(ctx, journal.Query{Kind: journal.JobKindPrefix})
+	laterJobs, err := b.listLaterJobs(ctx)
 	if err != nil {
 		return err
 	}
 
-	own := slices.IndexFunc(newestFirst, func(s journal.RunSummary) bool { return s.Run == b.job })
-	for _, later := range newestFirst {
-		if own < 0 || later.Began.Before(newestFirst[own].Began) {
-			break
-		}
-		if later.Run == b.job {
-			continue
-		}
+	for _, later := range laterJobs {
 		changes, err := b.site.listRejectedChanges(ctx, later.Run)
 		if err != nil {
 			return err
@@ -120,6 +113,22 @@ func (b batch) checkImageNotRejected(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// listLaterJobs returns the jobs that began after this one, without listing all earlier ones.
+func (b batch) listLaterJobs(ctx context.Context) ([]journal.RunSummary, error) {
+	for limit := 4; ; limit *= 4 {
+		newestFirst, err := b.site.Journal.Find(ctx, journal.Query{Kind: journal.JobKindPrefix, Limit: limit})
+		if err != nil {
+			return nil, err
+		}
+		if own := slices.IndexFunc(newestFirst, func(s journal.RunSummary) bool { return s.Run == b.job }); own >= 0 {
+			return newestFirst[:own], nil
+		}
+		if len(newestFirst) < limit { // a preview's job is not in the journal
+			return nil, nil
+		}
+	}
 }
 
 // guardAgainstRejectedImage repeats checkImageNotRejected before the first step that takes the node
