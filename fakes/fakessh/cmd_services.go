@@ -20,10 +20,10 @@ func runSystemctl(inv *invocation) int {
 	case inv.argsEqual("is-system-running"):
 		inv.printf("running\n")
 
-	case inv.argsEqual("reboot"):
+	case inv.argsEqual("reboot"), inv.argsEqual("reboot", "-i"):
 		inv.sh.system.CheckShutdownCommand("is rebooted")
 		inv.sh.machine.Reboot()
-	case inv.argsEqual("poweroff"):
+	case inv.argsEqual("poweroff"), inv.argsEqual("poweroff", "-i"):
 		inv.sh.system.CheckShutdownCommand("is shut down")
 		inv.sh.machine.PowerOff()
 

@@ -27,6 +27,11 @@ func TestStandaloneLabNeedsOnlySSH(t *testing.T) {
 	require.NoError(t, err)
 	require.NotEqual(t, boot, l.Nodes()[0].BootID)
 	require.NoFileExists(t, filepath.Join(dir, "kubeconfig"))
+
+	boot = l.Nodes()[0].BootID
+	waiver := ncn.Spec{Waive: map[string]string{"inhibitors": "this changes the reboot command"}}
+	require.NoError(t, ncn.Reboot(t.Context(), s.NCN.Host("host1"), waiver))
+	require.NotEqual(t, boot, l.Nodes()[0].BootID)
 	require.Empty(t, l.Violations())
 }
 

@@ -9,7 +9,8 @@ IFS= read -r override
   PreparingForShutdown 2>/dev/null)" != 'b true' ] || exit 0
 [ "$(systemctl is-system-running)" != stopping ] || exit 0
 # A soft reboot would keep the kernel and the boot ID, and kexec would skip the firmware and its network boot.
-export SYSTEMCTL_SKIP_AUTO_SOFT_REBOOT=1 SYSTEMCTL_SKIP_AUTO_KEXEC=1
+SYSTEMCTL_SKIP_AUTO_SOFT_REBOOT=1 SYSTEMCTL_SKIP_AUTO_KEXEC=1
+export SYSTEMCTL_SKIP_AUTO_SOFT_REBOOT SYSTEMCTL_SKIP_AUTO_KEXEC
 if [ "$override" = true ]; then # logind refuses even root's -i unless a polkit rule allows it (systemd, issue 36786)
   systemctl reboot -i || systemctl start --no-block --job-mode=replace-irreversibly reboot.target
 else
