@@ -10,6 +10,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/ncnkit/lifecycle/fakes/lab"
+	"github.com/ncnkit/lifecycle/internal/test/rig"
 	"github.com/ncnkit/lifecycle/sitefile"
 )
 
@@ -17,6 +18,7 @@ import (
 func TestRoutesWithoutCrayServices(t *testing.T) {
 	l := startLab(t, lab.Config{Masters: 1, Workers: 4})
 	removeCrayServices(t, l.SiteFile())
+	rig.HideCSM(l.Cluster())
 	srv := newServerFixture(t, l)
 
 	unsupported := []struct{ method, path, body string }{

@@ -13,6 +13,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes/lab"
+	"github.com/ncnkit/lifecycle/internal/test/rig"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/sitefile"
@@ -126,6 +127,7 @@ func TestRewrittenSiteFileNamesNoHostOfTheRealSite(t *testing.T) {
 func TestKubernetesInventoryRebootsTheLabsNode(t *testing.T) {
 	l, s := startLab(t, lab.Config{Masters: 1, Workers: 2, Speed: 1000})
 	requireNodesAdvertiseTheirSSHServers(t, s) // before any node is dialed
+	rig.HideCSM(l.Cluster())
 
 	f := s.File
 	text, err := yaml.Marshal(sitefile.File{

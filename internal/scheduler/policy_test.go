@@ -43,7 +43,7 @@ func TestIntOrPercent(t *testing.T) {
 		})
 	}
 
-	for _, text := range []string{"x", "-1", "101%", "3,4", "5%,6%", "3;5%", " 3", "3,", "%", "1e3", "99999999999"} {
+	for _, text := range []string{"x", "-1", "101%", "3,4", "5%,6%", "3;5%", "3 4", "3,", "%", "1e3", "99999999999"} {
 		t.Run("invalid "+text, func(t *testing.T) {
 			_, err := rollout.ParseIntOrPercent(text)
 			require.ErrorIs(t, err, lifecycle.Invalid)

@@ -266,9 +266,10 @@ func TestProbeNeedsItsRole(t *testing.T) {
 				spec := ncn.Spec{Checks: []ncn.Use{{Name: "new-pods"}}}
 
 				err := ncn.CheckProbePermissions(t.Context(), site.Host("worker1"))
-				require.NoError(t, ncn.Reboot(t.Context(), site.Host("worker1"), spec))
+				rebootErr := ncn.Reboot(t.Context(), site.Host("worker1"), spec)
 
 				require.ErrorIs(t, err, tt.wantErr)
+				require.Equal(t, tt.wantPod, rebootErr == nil, "a requested probe must run: %v", rebootErr)
 				isCreation := func(call fakes.Call) bool { return call.Op == fakes.KubeCreatePod }
 				require.Equal(t, tt.wantPod, slices.ContainsFunc(cluster.Calls(), isCreation))
 			})
