@@ -68,7 +68,7 @@ func (s *Site) explainFailedLogin(ctx context.Context, node lifecycle.Node, fail
 		return ""
 	}
 
-	states, err := s.NodeStates(ctx, node.Name)
+	states, err := s.readNodeStates(ctx, node.Name)
 	if err != nil {
 		return ""
 	}
@@ -178,7 +178,7 @@ func checkCanTakeOver(ctx context.Context, h Host) error {
 		return lifecycle.Invalid.Errorf("this program runs on %s already; name another node", node.Name)
 	}
 
-	states, err := h.site.NodeStates(ctx, node.Name)
+	states, err := h.site.readNodeStates(ctx, node.Name)
 	if err != nil {
 		return err
 	}

@@ -26,6 +26,10 @@ func (b batch) adviseRepairs(ctx context.Context, n NodeState, host job.HostStat
 			return all
 		}
 		advised = append(advised, p.Repair)
+		if p.Soak != "" {
+			all = append(all, adviseUnlockAfterSoak(n.Node))
+			continue
+		}
 
 		spec := b.specForRepair(p.Repair, n)
 		if p.Repair == OpRebuild && b.spec.Op.Rebuilds() {

@@ -208,7 +208,7 @@ func (b batch) isNodeWorkDone(ctx context.Context, m batchMember, earlier histor
 // readCompleteState returns the node's state, or Unavailable if a source that isNodeWorkDone
 // depends on has failed.
 func (b batch) readCompleteState(ctx context.Context, host string) (NodeState, error) {
-	states, err := b.site.NodeStates(ctx, host)
+	states, err := b.site.readNodeStates(ctx, host)
 	if err != nil {
 		return NodeState{}, err
 	}

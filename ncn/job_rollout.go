@@ -120,7 +120,7 @@ func (b batch) checkInService(ctx context.Context, m batchMember, runIDs []strin
 	if b.site.isRetired(ctx, m.Host) {
 		return b.site.checkHasNoLock(ctx, m.Host)
 	}
-	states, err := b.site.NodeStates(ctx, m.Host)
+	states, err := b.site.readNodeStates(ctx, m.Host)
 	if err != nil {
 		return err
 	}

@@ -29,6 +29,9 @@ const (
 	errRunsBrokenWorkload = lifecycle.Sentinel("the node runs a pod that might not start again")
 )
 
+// TimerLabel marks the jobs of a [Timer]. Its value is the timer's Name.
+const TimerLabel = "unattended"
+
 // timerFacts holds the additional facts of a timer's job. The maps are keyed by node.
 type timerFacts struct {
 	Since    map[string]time.Time `json:"since,omitempty"`    // when each node first needed the work

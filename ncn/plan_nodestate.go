@@ -50,7 +50,7 @@ type NodeState struct {
 	// cancel that run instead.
 	Problems []Problem `json:"problems,omitempty"`
 	// Errors maps each source that failed to its error: "power", "installer", "node", "kubernetes",
-	// "locks", "backups" or "journal".
+	// "locks", "backups", "journal" or "soak".
 	Errors map[string]string `json:"errors,omitempty"`
 }
 
@@ -67,13 +67,14 @@ type Problem struct {
 	// (Repair must then include or waive it), or timed out before the node came up.
 	Job    string `json:"job,omitempty"`
 	Action string `json:"action,omitempty"`
+	// Soak is the ID of the unfinished job in which the node has failed its soak. Repair lets that
+	// job go on, so use it only if the job's update is not the cause.
+	Soak string `json:"soak,omitempty"`
 }
 
-// NodeStates returns the states of the named nodes, or of all nodes if none is named. It changes
-// nothing and waits at most 30 s for each source.
-//
-// Errors: Invalid, NotFound, and the inventory's errors. Other errors are in [NodeState.Errors].
-func (s *Site) NodeStates(ctx context.Context, hosts ...string) ([]NodeState, error) {
+// readNodeStates is like NodeStates, but omits failed soaks. They stop only their own job, and must
+// not change what other jobs do to a node.
+func (s *Site) readNodeStates(ctx context.Context, hosts ...string) ([]NodeState, error) {
 	err := s.requireTransports(viaInventory)
 	if err != nil {
 		return nil, lifecycle.Wrap(err, "")

@@ -17,9 +17,6 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-// TimerLabel marks the jobs of a [Timer]. Its value is the timer's Name.
-const TimerLabel = "unattended"
-
 // Timer keeps nodes up to date without an operator. Call [Timer.Run] a few times in each window,
 // from cron, systemd or a ticker. A Timer has no state of its own, and never erases.
 type Timer struct {

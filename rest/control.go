@@ -37,6 +37,8 @@ func (s *Server) jobsContract() contract {
 				"Get the fault tolerance of etcd and Ceph", handle(s.getCachedFaultTolerance)},
 			{"listLocks", "GET", "/locks", readScopes, ok,
 				"List the maintenance locks, followed by the waiting requests", handle(s.listLocks)},
+			{"getNode", "GET", "/nodes/{host}", readScopes, ok,
+				"Get the current state and the problems of a node", handle(s.getNodeState)},
 
 			{"submitJob", "POST", "/jobs", adminScopes, accepted,
 				"Submit a job", s.newSpecHandler(handle(s.submitSpec).withIdempotencyKey())},

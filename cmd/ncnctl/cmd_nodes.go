@@ -52,10 +52,8 @@ func (c *nodesCmd) Run(ctx context.Context, a *app, s *sitefile.Site, jobs *job.
 	}
 	jobOf := mapNodesToJobs(open)
 
-	failedSoaks := findFailedSoaks(ctx, jobs)
 	views := []nodeView{}
 	for _, n := range states {
-		n = withFailedSoak(n, failedSoaks[n.Node])
 		if c.Role == "" || string(n.Role) == c.Role {
 			views = append(views, nodeView{n, jobOf[n.Node]})
 		}
@@ -88,42 +86,6 @@ func mapNodesToJobs(open []job.Status) map[string]string {
 		}
 	}
 	return jobOf
-}
-
-// findFailedSoaks returns, by node, the recent job that has halted because the node failed its
-// soak. Such a node has no lock and looks healthy, so only the job's advice reveals it.
-func findFailedSoaks(ctx context.Context, jobs *job.Service) map[string]string {
-	jobOf := map[string]string{}
-	isChangedLater := map[string]bool{}
-	newestFirst, _ := jobs.List(ctx, job.Filter{Limit: 50}) // "jobs" reports an unreadable journal
-	for _, s := range newestFirst {
-		isLastChange := func(h job.HostStatus) bool { return h.State == job.HostDone && !isChangedLater[h.Name] }
-		mayHaveFailedSoak := s.Halted != "" && s.Policy.Waves.Soak > 0
-		if mayHaveFailedSoak && slices.ContainsFunc(s.Hosts, isLastChange) {
-			detailed, _ := jobs.Get(ctx, s.ID, job.WithSteps)
-			for _, a := range detailed.Advice {
-				spec, _ := job.SpecOf[ncn.Spec](job.Status{Kind: a.Kind, Spec: a.Spec})
-				if spec.Op == ncn.OpUnlock && isLastChange(findHost(s, a.Host)) {
-					jobOf[a.Host] = s.ID
-				}
-			}
-		}
-		for _, h := range s.Hosts {
-			if ncn.Op(s.Operation).Disrupts() && h.Attempts > 0 {
-				isChangedLater[h.Name] = true
-			}
-		}
-	}
-	return jobOf
-}
-
-// withFailedSoak adds the failed soak in job id to a node's problems. id may be empty.
-func withFailedSoak(n ncn.NodeState, id string) ncn.NodeState {
-	if id != "" {
-		failure := ncn.Problem{Description: "it has failed its soak in job " + id, Repair: ncn.OpUnlock}
-		n.Problems = append(n.Problems, failure)
-	}
-	return n
 }
 
 // listLocks returns the maintenance locks of the selected nodes. If no nodes are named, this

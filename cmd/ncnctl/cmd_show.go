@@ -50,8 +50,8 @@ func (c *showCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 	}
 	if host != "" {
 		if node, ok := a.readNodeState(ctx, host); ok {
-			if soakJob := findFailedSoaks(ctx, jobs)[node.Node]; soakJob != "" && len(node.Problems) == 0 {
-				id, node = soakJob, withFailedSoak(node, soakJob)
+			if len(node.Problems) > 0 {
+				id = cmp.Or(node.Problems[0].Soak, id)
 			}
 			view.Node = &node
 		}

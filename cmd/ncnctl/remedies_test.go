@@ -130,3 +130,19 @@ func TestAdviceAfterAFailedSoakLetsTheJobContinue(t *testing.T) {
 		require.Equal(o.t, []string{"worker1", "worker2"}, o.listRebooted())
 	})
 }
+
+func TestFailedSoakOfAnOpenJobIsShown(t *testing.T) {
+	onKubeadmCluster(t, withoutBMCs, func(o operator) {
+		o.serve()
+		o.expect(exitOK, "reboot worker1 worker2 --canary 1 --soak 2h --confirm lab:2 --detach")
+		time.Sleep(time.Hour)
+		o.Machine("worker1").Reboot()
+		time.Sleep(10 * time.Minute)
+
+		nodes, _ := o.expect(exitOK, "nodes")
+		node, _ := o.expect(exitOK, "show worker1")
+
+		require.Contains(o.t, nodes, "it has failed its soak in job "+o.newestJob().ID)
+		require.Contains(o.t, node, "unlock worker1")
+	})
+}

@@ -4,9 +4,9 @@
 //	registry.MustRegister(collector)
 //	err := jobs.With(lifecycle.WithObserver(collector.Observe)).Serve(ctx)
 //
-// The gauges are read from the journal, Kubernetes and BSS, so all of a site's servers report the
-// same values. Step durations cover only the steps that this process ran. Only the lock and timer
-// gauges have node and job labels, and no label identifies an operator.
+// The gauges are read from the journal, Kubernetes, BSS and soaking nodes, so all of a site's
+// servers report the same values. Step durations cover only the steps that this process ran. Only
+// the lock, soak and timer gauges have node and job labels, and no label identifies an operator.
 package metrics
 
 import (
@@ -39,6 +39,8 @@ var (
 		"Number of management nodes that will erase their disks at the next boot.", nil, nil)
 	needAttentionDesc = prometheus.NewDesc("lifecycle_runs_needing_attention",
 		"Number of nodes whose last run ended in the state needs-attention or unknown.", nil, nil)
+	failedSoakDesc = prometheus.NewDesc("lifecycle_node_soak_failed",
+		"1 for each node that has failed its soak.", []string{"node", "job_id"}, nil)
 	lockDesc = prometheus.NewDesc("lifecycle_maintenance_lock_start_time_seconds",
 		"Unix time at which a maintenance lock was acquired.", []string{"node", "role", "state", "job_id", "op"}, nil)
 	pendingDesc = prometheus.NewDesc("lifecycle_maintenance_lock_pending",
@@ -89,6 +91,7 @@ func (c *Collector) Describe(out chan<- *prometheus.Desc) {
 
 	gauges := []*prometheus.Desc{
 		jobsDesc, armedDesc, needAttentionDesc, lockDesc, pendingDesc, waitingDesc, timerWaitDesc, successDesc,
+		failedSoakDesc,
 	}
 	for _, d := range gauges {
 		out <- d
@@ -131,6 +134,9 @@ func (c *Collector) readGauges() (all []prometheus.Metric) {
 	}
 	if c.site.Installer != nil {
 		readers["nodes_armed"] = c.countArmedNodes
+	}
+	if c.site.Exec != nil {
+		readers["soaks"] = c.listFailedSoaks
 	}
 	if c.site.HasLocks() {
 		readers["locks"] = c.listLocks
@@ -241,6 +247,14 @@ func (c *Collector) listWaitingNodes(ctx context.Context) (gauges []prometheus.M
 		}
 	}
 	return gauges, nil
+}
+
+func (c *Collector) listFailedSoaks(ctx context.Context) (gauges []prometheus.Metric, err error) {
+	jobOf, err := c.site.FailedSoaks(ctx)
+	for node, id := range jobOf {
+		gauges = append(gauges, newGauge(failedSoakDesc, 1, node, id))
+	}
+	return gauges, err
 }
 
 func (c *Collector) countArmedNodes(ctx context.Context) ([]prometheus.Metric, error) {

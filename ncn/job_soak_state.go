@@ -1,0 +1,188 @@
+package ncn
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/scheduler"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/journal"
+)
+
+// This file finds failed soaks. Such a node has no lock and looks healthy, so the search starts at
+// the node's last restart or maintenance, and repeats the check of that run's job.
+
+// NodeStates returns the states of the named nodes, or of all nodes if none is named. It changes
+// nothing and waits at most 30 s for each source.
+//
+// Errors: Invalid, NotFound, and the inventory's errors. Other errors are in [NodeState.Errors].
+func (s *Site) NodeStates(ctx context.Context, hosts ...string) ([]NodeState, error) {
+	states, err := s.readNodeStates(ctx, hosts...)
+	if err != nil {
+		return states, err
+	}
+	s.addFailedSoaks(ctx, states)
+	return states, lifecycle.Wrap(ctx.Err(), "")
+}
+
+// FailedSoaks returns, by node, the ID of the job in which the node has failed its soak: see
+// [Problem].Soak. Unlike [Site.NodeStates], it contacts only the nodes that are soaking. If one of
+// them cannot be checked, FailedSoaks returns the error as well as the result for the others.
+func (s *Site) FailedSoaks(ctx context.Context) (map[string]string, error) {
+	if err := s.requireTransports(viaInventory, viaJournal, viaExec); err != nil {
+		return nil, lifecycle.Wrap(err, "")
+	}
+	nodes, err := s.Inventory.Nodes(ctx)
+	if err != nil {
+		return nil, lifecycle.Wrap(err, "")
+	}
+
+	var names []string
+	for _, n := range nodes {
+		names = append(names, n.Name)
+	}
+	jobOf := map[string]string{}
+	for _, result := range s.checkSoaks(ctx, names) {
+		if result.hasFailed {
+			jobOf[result.node] = result.job
+		}
+		err = cmp.Or(err, lifecycle.Wrap(result.err, result.node))
+	}
+	return jobOf, err
+}
+
+// addFailedSoaks adds the problem to each reachable node that has failed its soak.
+func (s *Site) addFailedSoaks(ctx context.Context, states []NodeState) {
+	byName := map[string]*NodeState{}
+	for i, n := range states {
+		if n.LastRun != "" && n.Reachability == NodeReachable {
+			byName[n.Node] = &states[i]
+		}
+	}
+
+	for _, result := range s.checkSoaks(ctx, slices.Sorted(maps.Keys(byName))) {
+		switch n := byName[result.node]; {
+		case result.err != nil:
+			n.Errors["soak"] = lifecycle.CauseText(lifecycle.Wrap(result.err, n.Node))
+		case result.hasFailed:
+			description := "it has failed its soak in job " + result.job
+			n.Problems = append(n.Problems, Problem{Description: description, Repair: OpUnlock, Soak: result.job})
+		}
+	}
+}
+
+// soakResult is how a node has fared since the last job that restarted or maintained it.
+type soakResult struct {
+	node, job string
+	hasFailed bool
+	err       error // the result is unknown
+}
+
+// checkSoaks returns the results of the nodes, in order. It reads each of their last jobs once.
+func (s *Site) checkSoaks(ctx context.Context, nodes []string) []soakResult {
+	results := mapParallel(nodes, func(node string) soakResult {
+		r := soakResult{node: node}
+		r.err = callWithTimeout(ctx, func(ctx context.Context) (err error) {
+			r.job, err = s.findLastJobThatStopped(ctx, node)
+			return err
+		})
+		return r
+	})
+
+	loadJob := map[string]func() (soakingJob, error){}
+	for _, r := range results {
+		loadJob[r.job] = sync.OnceValues(func() (soakingJob, error) { return s.loadSoakingJob(ctx, r.job) })
+	}
+	return mapParallel(results, func(r soakResult) soakResult {
+		if r.job == "" {
+			return r
+		}
+		j, err := loadJob[r.job]()
+		if h, isAwaited := j.awaited[r.node]; isAwaited {
+			err = callWithTimeout(ctx, func(ctx context.Context) error { return j.checkAwaitedSoak(ctx, h) })
+		}
+		r.hasFailed = errors.Is(err, errFailedSoak)
+		if !r.hasFailed {
+			r.err = err
+		}
+		return r
+	})
+}
+
+// findLastJobThatStopped returns the last job that has restarted or maintained the node, or "".
+func (s *Site) findLastJobThatStopped(ctx context.Context, node string) (id string, err error) {
+	newestFirst, err := s.Journal.Find(ctx, journal.Query{Target: node})
+	for _, run := range newestFirst {
+		isUnchanged := run.State == lifecycle.StateRefused || run.State == lifecycle.StateDeferred
+		if opOfKind(run.Kind).has(stopsNode) && !isUnchanged {
+			id, _ = journal.JobOfRun(run.Run, node)
+			break
+		}
+	}
+	return id, err
+}
+
+// soakingJob is a job, and the finished nodes that it checks before it starts the remaining ones.
+type soakingJob struct {
+	batch
+	timerName string
+	awaited   map[string]scheduler.DoneHost
+}
+
+func (s *Site) loadSoakingJob(ctx context.Context, id string) (soakingJob, error) {
+	ctx, cancel := context.WithTimeout(ctx, stateTimeout)
+	defer cancel()
+	status, err := job.New(s.Journal).Get(ctx, id)
+	if errors.Is(err, lifecycle.NotFound) { // the job was deleted or pruned
+		return soakingJob{}, nil
+	}
+	if err != nil {
+		return soakingJob{}, err
+	}
+
+	var f jobFacts
+	spec, err := job.SpecOf[Spec](status)
+	isNodeJob := err == nil && decodeKeepingNumbers(status.Facts, &f) == nil
+	j := soakingJob{f.newBatch(s, id, spec), status.Labels[TimerLabel], map[string]scheduler.DoneHost{}}
+	isLeft := func(h job.HostStatus) bool {
+		isUntried := h.Attempts == 0 && h.State != job.HostSkipped
+		return !rollout.IsJobPhase(h.Name) && (isUntried || h.State == job.HostDeferred)
+	}
+	isGivenUp := status.Canceled != "" && j.timerName == "" // a timer's next job takes over
+	if !isNodeJob || !j.checksHealthBetweenWaves() || isGivenUp || !slices.ContainsFunc(status.Hosts, isLeft) {
+		return soakingJob{}, nil
+	}
+
+	// A job that has only deferred some nodes may never be continued. One of its many nodes is then
+	// likely to restart for other reasons.
+	awaitsEveryNode := status.State == lifecycle.StateOpen || status.Halted != ""
+	done, err := j.listDoneNodes(ctx)
+	for _, h := range done {
+		if awaitsEveryNode || h.IsCanary {
+			j.awaited[h.Host] = h
+		}
+	}
+	return j, err
+}
+
+// checkAwaitedSoak is like checkSoak, but accepts the node once the job's timer has moved on to
+// another job.
+func (j soakingJob) checkAwaitedSoak(ctx context.Context, h scheduler.DoneHost) error {
+	failure := j.checkSoak(ctx, h)
+	if failure == nil || j.timerName == "" {
+		return failure
+	}
+
+	ofTimer := job.Filter{Labels: map[string]string{TimerLabel: j.timerName}, Limit: 1}
+	newest, err := job.New(j.site.Journal).List(ctx, ofTimer)
+	if len(newest) == 0 || newest[0].ID != j.job {
+		return err
+	}
+	return failure
+}
