@@ -29,7 +29,7 @@ func (s *Service) Execute(ctx context.Context, id string) error {
 // [Service.Cancel] to end it.
 func (s *Service) Join(ctx context.Context, id string) error {
 	err := s.Execute(ctx, id)
-	for isOwnedElsewhere(err, id) {
+	for IsOwnedElsewhere(err, id) {
 		if err = s.sleepPollInterval(ctx); err != nil {
 			return lifecycle.Wrap(&lifecycle.StateError{Run: id, State: lifecycle.StateOpen, Err: err}, "")
 		}

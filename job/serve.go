@@ -105,7 +105,7 @@ func (s *jobServer) executeJobAndReportError(ctx context.Context, id string) {
 	}()
 
 	err := guard.Call("the job", func() error { return s.executeJobByID(ctx, id) })
-	if ctx.Err() == nil && !isOwnedElsewhere(err, id) {
+	if ctx.Err() == nil && !IsOwnedElsewhere(err, id) {
 		if lifecycle.StateOf(err) != "" { // the job's own events have reported its end
 			err = nil
 		}

@@ -93,8 +93,9 @@ func (s *Service) findKind(name string) (Kind, error) {
 	return Kind{}, lifecycle.NotFound.Errorf("this program is not configured for jobs of the kind %q", name)
 }
 
-// isOwnedElsewhere reports whether err says that another process runs the job.
-func isOwnedElsewhere(err error, id string) bool {
+// IsOwnedElsewhere reports whether an error of [Service.Execute] means that another process is
+// running job id. Follow that job with [Service.Watch] or [Service.Join].
+func IsOwnedElsewhere(err error, id string) bool {
 	locked, ok := errors.AsType[*lifecycle.LockedError](err)
 	return ok && locked.Run == id && lifecycle.StateOf(err) == ""
 }

@@ -95,21 +95,11 @@ func describeSpared(s job.Status, h job.HostStatus) string {
 	return ""
 }
 
-// endedBeforeDisruption reports whether the host's only attempt has steps that erase or stop the
-// node, and has begun none of them.
+// endedBeforeDisruption reports whether the host's run has steps that erase or stop the node, and
+// no attempt has begun one.
 func endedBeforeDisruption(h job.HostStatus) bool {
 	isPlanned := slices.ContainsFunc(h.Steps, func(step journal.StepStatus) bool { return step.Disrupts })
-	return isPlanned && !mayBeDisrupted(h)
-}
-
-// mayBeDisrupted reports whether the job may have begun to erase or stop the node. After a retry,
-// the steps no longer show what was begun.
-func mayBeDisrupted(h job.HostStatus) bool {
-	isRetry := len(h.EarlierRuns) > 0 || h.Attempts > 1
-	return isRetry || slices.ContainsFunc(h.Steps, func(step journal.StepStatus) bool {
-		hasBegun := step.Begun || step.Running || step.Outcome != ""
-		return step.Disrupts && hasBegun
-	})
+	return isPlanned && !h.Disrupted
 }
 
 // reportedHostOf returns the node whose cause printFailure prints for err, or "".

@@ -112,7 +112,7 @@ func (a *app) adviseOnRefusedContinue(err error, id string) error {
 // the job, because that may need a confirmation.
 func (c *continueCmd) finishCanceling(ctx context.Context, a *app, jobs *job.Service, id string) error {
 	if !c.Detach {
-		if err := a.executeWithProgress(ctx, jobs, id); !isOwnedElsewhere(err, id) {
+		if err := a.executeWithProgress(ctx, jobs, id); !job.IsOwnedElsewhere(err, id) {
 			return a.reportJobResult(ctx, jobs, id, err)
 		}
 	}
@@ -190,7 +190,7 @@ func (a *app) reportContinuedJob(ctx context.Context, jobs *job.Service, before 
 		return err
 	}
 
-	if !isOwnedElsewhere(runErr, id) {
+	if !job.IsOwnedElsewhere(runErr, id) {
 		return a.reportJobResult(ctx, jobs, id, runErr)
 	}
 

@@ -241,7 +241,7 @@ func (c *cancelCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 	}
 
 	err = a.executeWithProgress(ctx, jobs, id)
-	if isOwnedElsewhere(err, id) {
+	if job.IsOwnedElsewhere(err, id) {
 		a.stderr.printParagraph("Another process is running job %s, and will end it at its next safe point. "+
 			"To follow it, run:", id)
 		a.stderr.printCommand(a.formatNcnctlCommand("show", id, "--watch"))

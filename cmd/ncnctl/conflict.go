@@ -83,7 +83,7 @@ func withCancelAdvice(s job.Status) job.Status {
 // listDisruptedNodes returns the running nodes that the job may have begun to stop or erase.
 func listDisruptedNodes(s job.Status) (nodes []string) {
 	for _, h := range s.Hosts {
-		if h.State == job.HostRunning && mayBeDisrupted(h) {
+		if h.State == job.HostRunning && h.Disrupted {
 			nodes = append(nodes, h.Name)
 		}
 	}

@@ -297,6 +297,7 @@ func TestRetriedNodeIsNotSaidToBeUntouched(t *testing.T) {
 	require.True(t, endedBeforeDisruption(host))
 
 	host.Attempts = 2 // a retry clears the result of the step that failed
+	host.Disrupted = true
 	require.False(t, endedBeforeDisruption(host))
 }
 

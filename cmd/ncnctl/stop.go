@@ -205,7 +205,7 @@ func describeInterruptedHost(s job.Status, h job.HostStatus) string {
 // mayBeArmed reports whether a run may have left its node armed. A plain reboot never does.
 func mayBeArmed(h job.HostStatus) bool {
 	return slices.ContainsFunc(h.Steps, func(s journal.StepStatus) bool {
-		mayHaveRun := s.Begun || s.Outcome != "" || mayBeDisrupted(h)
+		mayHaveRun := s.Begun || s.Outcome != "" || h.Disrupted || len(h.EarlierRuns) > 0
 		return slices.Contains(armingSteps, s.ID) && mayHaveRun
 	})
 }

@@ -94,7 +94,7 @@ func (a *app) runRequest(ctx context.Context, flags jobFlags, review func(*job.S
 			return func() error { return a.reportDetachedJob(ctx, jobs, id) }
 		}
 		err := a.executeWithProgress(ctx, jobs, id, r.skipped...)
-		if isOwnedElsewhere(err, id) { // a server picked up the job first
+		if job.IsOwnedElsewhere(err, id) { // a server picked up the job first
 			return a.watchJob(ctx, jobs, id)
 		}
 		return func() error { return a.reportJobResult(ctx, jobs, id, err) }
@@ -170,11 +170,6 @@ func (a *app) executeWithProgress(ctx context.Context, jobs *job.Service, id str
 		p.heading = a.formatHeading(status, skipped...)
 	}
 	return jobs.With(lifecycle.WithObserver(p.handleEvent)).Execute(ctx, id)
-}
-
-func isOwnedElsewhere(err error, id string) bool {
-	var locked *lifecycle.LockedError
-	return errors.As(err, &locked) && locked.Run == id && lifecycle.StateOf(err) == ""
 }
 
 // reportJobResult prints the job's state after a run and returns the command's error.
