@@ -28,14 +28,13 @@ func (p Policy) classifyPod(pod Pod) (DrainBehavior, string) {
 	if reason := p.mustFinishReason(pod); reason != "" {
 		return BehaviorRefuse, reason
 	}
-	rule := p.ruleForNamespace(pod.Namespace)
 	switch {
 	case isDaemonSetPod(pod) && !pod.IsFinished():
 		return BehaviorSkip, "DaemonSet pods keep running on a cordoned node"
 	case pod.IsMirror():
 		return BehaviorSkip, "it is a static pod, which only its kubelet can stop"
-	case rule.Action == Skip:
-		return BehaviorSkip, "the drain policy skips namespace " + pod.Namespace
+	case p.Skips(pod):
+		return BehaviorSkip, p.skipReason(pod)
 	case awaitsOnlyFinalizers(pod):
 		finalizers := strings.Join(pod.Finalizers, ", ")
 		return BehaviorSkip, "it has finished, and only its finalizers remain (" + finalizers + ")"

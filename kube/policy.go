@@ -56,6 +56,18 @@ func (p Policy) ruleForNamespace(namespace string) Rule {
 	return p.Default
 }
 
+// Skips reports whether the policy tells a drain to leave the pod on its node. A drain also leaves
+// DaemonSet pods and static pods, whatever its policy.
+func (p Policy) Skips(pod Pod) bool { return p.skipReason(pod) != "" }
+
+// skipReason returns why the policy skips the pod, or "".
+func (p Policy) skipReason(pod Pod) string {
+	if p.ruleForNamespace(pod.Namespace).Action == Skip {
+		return "the drain policy skips namespace " + pod.Namespace
+	}
+	return ""
+}
+
 // DeadAfter is the time after which Kubernetes evicts the pods of a node that is not ready
 // (admission plugin DefaultTolerationSeconds).
 const DeadAfter = 5 * time.Minute
