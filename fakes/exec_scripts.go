@@ -3,6 +3,7 @@ package fakes
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -29,151 +30,47 @@ func errorFromStatus(status int) error {
 }
 
 // isWriteCommand reports whether the command of that name changes anything.
-func isWriteCommand(name string) bool {
-	switch name {
-	case "ncn.inspect", "ncn.disks", "ncn.wipe-status", "ncn.backup", "ncn.checksums", "csm.docs-status",
-		"csm.validate", "ncn.ceph-status", "ncn.ceph-key", "ncn.ceph-groups", "ncn.ceph-starts",
-		"ncn.ceph-osds", "ncn.ceph-empty", "ncn.osds", "csm.http-status", "csm.has-resource", "csm.admin-conf",
-		"csm.public-keys", "ncn.reboot-required", "csm.iscsi-target", "csm.iscsi-status", "csm.ceph-images",
-		"kubeadm.settings", "kubeadm.state", "kubeadm.probe", "ncn.pod-files", "ncn.mounts",
-		"ncn.changed-files", "csm.features", "csm.cmdline", "csm.docs-fetch", "ncn.ceph-images",
-		"ncn.rescue-list", "ncn.rescue",
-		"ncn.inhibitors", "ncn.volumes", "ncn.unsaved", "kubeadm.manifests", "kubeadm.render", scontrolShow, squeueJobs:
-		return false
-	}
-	return true
-}
+func isWriteCommand(name string) bool { return scripts[name].traits&reads == 0 }
 
 // simulateScript simulates the script of that name. The caller holds the lock.
 func (c *Cluster) simulateScript(
 	m *Machine, call *Call, cmd lifecycle.Command, stdin io.Reader, stdout, stderr io.Writer,
 ) error {
-	switch cmd.Name {
-	// Inspection and wipes.
-	case "ncn.inspect":
-		m.printIdentityAndState(strings.Join(cmd.Args, ""), stdout)
-	case "ncn.disks":
-		_, _ = stdout.Write(m.devices.CachedDiskReport())
-	case "ncn.wipe-start":
-		return m.startWipe(call, cmd.Args, stdin, stdout)
-	case "ncn.wipe-fence":
-		m.raiseWipeEpoch(cmd.Args[0], cmd.Args[1])
-	case "ncn.wipe-status":
-		m.printWipeStatus(cmd.Args[0], stdout)
-
-		// Files, volumes and services.
-	case "ncn.backup":
-		return m.writeBackupArchive(cmd.Args[1:], stdout, stderr)
-	case "ncn.rescue-list":
-		m.printRescueFiles(cmd.Args[1:], stdout)
-	case "ncn.rescue":
-		input, _ := io.ReadAll(stdin)
-		return m.writeRescueArchive(input, stdout)
-	case "ncn.restore":
-		return m.restoreArchive(stdin, stderr)
-	case "ncn.checksums":
-		m.printChecksums(cmd.Args[1:], stdout)
-	case "ncn.changed-files":
-		m.printChangedFiles(cmd.Args[0], cmd.Args[2:], stdout)
-	case "ncn.pod-files":
-		m.printPodFiles(cmd.Args[0], cmd.Args[2:], stdout)
-	case "ncn.mounts":
-		m.printMounts(stdout)
-	case "ncn.volumes":
-		m.printVolumes(cmd.Args[1:], stdout)
-	case "ncn.unsaved":
-		m.printUnsavedFiles(cmd.Args[1:], stdout)
-	case "ncn.services":
-		return m.runServicesScript(cmd.Args, stdout, stderr)
-	case "ncn.service-states":
-		m.printServiceStates(strings.Fields(cmd.Args[0]), stdout)
-	case "ncn.inhibitors":
-		m.printInhibitors(stdout)
-	case "ncn.file-users":
-		m.printFileUsers(cmd.Args[1:], stdout)
-	case "ncn.mount":
-		return m.runMountScript(cmd.Args, stderr)
-	case "ncn.mark-files":
-		m.putFile(filesMark, strings.Join(cmd.Args, " ")+"\n", 0o644)
-
-		// CSM's packages, health checks and masters.
-	case "csm.docs":
-		return m.installDocsPackage(cmd.Args, stdin, stdout, stderr)
-	case "csm.docs-status":
-		m.printDocsStatus(cmd.Args, stdout)
-	case "csm.validate":
-		return m.runValidateScript(cmd.Args, stdin, stdout, stderr)
-	case "csm.promote":
-		return m.promoteFirstMaster(stderr)
-	case "csm.renew-join":
-		return m.renewJoinCommand(stdout, stderr)
-	case "csm.cmdline":
-		fmt.Fprintln(stdout, m.cmdline)
-	case "csm.api-audiences":
-		m.addAPIAudiences()
-
-		// Stopping etcd or the machine.
-	case "ncn.etcd-stop":
-		m.checkServiceMayStop(call.ctx, etcdUnit)
-		m.setServiceEnabled(etcdUnit, false)
-	case "ncn.etcd-restart":
-		return m.restartEtcdWithoutData(cmd.Args, stderr)
-	case "ncn.reboot", "ncn.poweroff":
-		return m.runShutdownScript(call, cmd.Args, stderr)
-	case "ncn.reboot-required":
-		if m.files["/run/reboot-required"] == nil {
-			return &exitError{1}
-		}
-
-	// Other parts of CSM.
-	case "csm.reload-network": // has no simulated effect
-	case "csm.release-script":
-		return m.runCSMScript(cmd.Args[1:], stderr)
-	case "csm.http-status", "csm.has-resource", "csm.api-restart", "csm.s3-balancer", "csm.admin-conf",
-		"csm.admin-conf-install", "csm.public-keys", "csm.spire-join":
-		return m.runServiceScript(cmd.Name, cmd.Args, stdin, stdout, stderr)
-	case "csm.features", "csm.worker-prechecks", "csm.image-cleanup", "csm.docs-fetch", "ncn.ceph-pull":
-		return m.runFeatureScript(cmd.Name, cmd.Args, stdout, stderr)
-	case "csm.iscsi-target", "csm.iscsi-status", "csm.iscsi-change":
-		m.runISCSIScript(cmd.Name, cmd.Args, stdout)
-
-	// Ceph.
-	case "ncn.ceph-status", "ncn.ceph-noout", "ncn.ceph-key", "ncn.ceph-return", "csm.ceph-monitoring",
-		"csm.ceph-images", "ncn.ceph-osds", "ncn.ceph-empty", "ncn.ceph-osd", "ncn.ceph-images",
-		"ncn.ceph-archive", "ncn.ceph-groups", "ncn.ceph-starts":
-		return errorFromStatus(c.ceph.RunScript(cmd.Name, cmd.Args, stdout, stderr))
-	case "ncn.osds":
-		_, _ = io.WriteString(stdout, m.devices.FormatLVSOutput())
-	case "ncn.osds-remove-files":
-		m.removeOSDFiles(cmd.Args[0], cmd.Args[1:])
-	case "ncn.ceph-service":
-		enable := cmd.Args[0] == "enable"
-		if !enable {
-			m.checkServiceMayStop(call.ctx, cephTarget)
-		}
-		m.setServiceEnabled(cephTarget, enable)
-	case "ncn.authorize":
-		m.addAuthorizedKey(cmd.Args[0])
-
-	// Slurm.
-	case squeueJobs:
-		return errorFromStatus(c.compute.RunSqueue(cmd.Args[0], stdout, stderr))
-	case scontrolShow, scontrolUpdate:
-		return errorFromStatus(c.compute.RunScontrol(cmd.Args, stdout, stderr))
-
-		// kubeadm, container images, and the test's own commands.
-	case "kubeadm.settings", "kubeadm.state", "kubeadm.probe", "kubeadm.token", "kubeadm.revoke", "kubeadm.join",
-		"kubeadm.finish", "kubeadm.manifests", "kubeadm.render":
-		input, _ := io.ReadAll(stdin)
-		return m.runKubeadmScript(call, append(slices.Clone(cmd.Args), string(input)), stdout, stderr)
-	case "action-status":
-		m.printActionStatus(cmd.Args[0], cmd.Args[1], stdout)
-	case pullImageCommand:
-		return m.crictlPull(cmd.Args, stdout, stderr)
-	default:
+	row, isKnown := scripts[cmd.Name]
+	if !isKnown {
 		return c.callHandler(m, call, cmd, stdin, stdout, stderr)
 	}
-	return nil
+	r := &scriptRun{Machine: m, call: call, args: cmd.Args, stdin: stdin, stdout: stdout, stderr: stderr}
+	row.simulate(r)
+	return r.err
+}
+
+// SimulateScript simulates a script for an SSH server. stdin has the arguments, a line each, and
+// then the input. If isSimulated is false, it has read nothing, and the server must run the script.
+func (m machineInternals) SimulateScript(
+	ctx context.Context, name string, stdin io.Reader, stdout, stderr io.Writer,
+) (status int, isSimulated bool) {
+	if row, isKnown := scripts[name]; !isKnown || row.traits&runsInLab != 0 {
+		return 0, false
+	}
+	cmd := lifecycle.Command{Name: name, Args: readLines(stdin)}
+
+	m.cluster.mu.Lock()
+	defer m.cluster.mu.Unlock()
+	m.cluster.clock.RunDueTimers()
+	err := m.cluster.simulateScript(m.Machine, &Call{Name: name, ctx: ctx}, cmd, strings.NewReader(""), stdout, stderr)
+	if exit, ok := errors.AsType[*exitError](err); ok {
+		return exit.status, true
+	}
+	if err != nil {
+		return 255, true
+	}
+	return 0, true
+}
+
+func readLines(r io.Reader) []string {
+	text, _ := io.ReadAll(r) // fails only if the client has gone
+	return strings.Split(strings.TrimSuffix(string(text), "\n"), "\n")
 }
 
 // callHandler runs a command of [Cluster.HandleCommand]. The caller holds the lock.

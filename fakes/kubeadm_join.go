@@ -2,11 +2,9 @@ package fakes
 
 import (
 	"cmp"
-	"context"
 	"crypto/sha256"
 	"encoding/base64"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -56,81 +54,8 @@ func (c clusterInternals) JoinTokens() (nodes []string) {
 	return nodes
 }
 
-// RunKubeadmScript simulates a script of package kubeadm, such as "kubeadm.join", or one for mounts
-// or volumes. stdin has the arguments, a line each, and then the input. It is for SSH servers.
-func (m machineInternals) RunKubeadmScript(
-	ctx context.Context,
-	name string,
-	stdin io.Reader,
-	stdout, stderr io.Writer,
-) int {
-	input, _ := io.ReadAll(stdin)
-
-	m.cluster.mu.Lock()
-	defer m.cluster.mu.Unlock()
-	m.cluster.clock.RunDueTimers()
-
-	list := strings.Split(strings.TrimSuffix(string(input), "\n"), "\n")[1:]
-	switch name { // these also run on CSM nodes
-	case "ncn.volumes":
-		m.printVolumes(list, stdout)
-		return 0
-	case "ncn.unsaved":
-		m.printUnsavedFiles(list, stdout)
-		return 0
-	case "ncn.checksums":
-		m.printChecksums(list, stdout)
-		return 0
-	case "ncn.changed-files":
-		identityFile, _, _ := strings.Cut(string(input), "\n")
-		m.printChangedFiles(identityFile, list[1:], stdout)
-		return 0
-	case "ncn.rescue-list":
-		m.printRescueFiles(list, stdout)
-		return 0
-	case "ncn.rescue":
-		_ = m.writeRescueArchive(input, stdout) // fails only if the client has gone
-		return 0
-	case "ncn.service-states":
-		m.printServiceStates(strings.Fields(string(input)), stdout)
-		return 0
-	case "ncn.inhibitors":
-		m.printInhibitors(stdout)
-		return 0
-	case "ncn.file-users":
-		m.printFileUsers(list, stdout)
-		return 0
-	}
-
-	var err error
-	if args := strings.Split(string(input), "\n"); name == "ncn.services" {
-		err = m.runServicesScript(args, stdout, stderr)
-	} else {
-		err = m.runKubeadmScript(&Call{Name: name, ctx: ctx}, args, stdout, stderr)
-	}
-
-	if err == nil {
-		return 0
-	}
-	if exit, ok := errors.AsType[*exitError](err); ok {
-		return exit.status
-	}
-	return 255
-}
-
 func (m *Machine) runKubeadmScript(call *Call, lines []string, stdout, stderr io.Writer) error {
 	lines = append(lines, "", "") // missing arguments are empty, as in a shell
-	switch call.Name {
-	case "ncn.pod-files":
-		m.printPodFiles(lines[0], lines[2:], stdout)
-		return nil
-	case "ncn.mounts":
-		m.printMounts(stdout)
-		return nil
-	case "ncn.mount":
-		return m.runMountScript(lines, stderr)
-	}
-
 	needsAdminConf := slices.Contains([]string{"kubeadm.probe", "kubeadm.token", "kubeadm.revoke"}, call.Name)
 	isAdminConfMissing := needsAdminConf && m.files[adminConf] == nil
 	if m.kubeadm == nil || isAdminConfMissing {

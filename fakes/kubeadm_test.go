@@ -132,7 +132,8 @@ func installByHand(t *testing.T, cluster *fakes.Cluster, name string, role lifec
 		var joinCommand, output strings.Builder
 		args := strings.NewReader(fmt.Sprintf("%s\n%s\n", name, role))
 		master := fakeaccess.MachineOf(cluster.Machine("master3"))
-		require.Zero(t, master.RunKubeadmScript(t.Context(), "kubeadm.token", args, &joinCommand, io.Discard))
+		status, _ := master.SimulateScript(t.Context(), "kubeadm.token", args, &joinCommand, io.Discard)
+		require.Zero(t, status)
 
 		words := strings.Fields(joinCommand.String())
 		config := fmt.Sprintf(`{"nodeRegistration":{"name":%q},"discovery":{"bootstrapToken":{"token":%q}}`,
@@ -143,7 +144,7 @@ func installByHand(t *testing.T, cluster *fakes.Cluster, name string, role lifec
 
 		time.Sleep(tokenAge)
 		input := strings.NewReader("no\n" + config + "}\n")
-		fakeaccess.MachineOf(m).RunKubeadmScript(t.Context(), "kubeadm.join", input, &output, &output)
+		fakeaccess.MachineOf(m).SimulateScript(t.Context(), "kubeadm.join", input, &output, &output)
 		time.Sleep(time.Minute) // let the node become ready
 		return output.String()
 	}

@@ -26,10 +26,10 @@ func (m *Machine) printRescueFiles(patterns []string, w io.Writer) {
 }
 
 // writeRescueArchive simulates rescue.sh.
-func (m *Machine) writeRescueArchive(input []byte, stdout io.Writer) error {
+func (m *Machine) writeRescueArchive(lines []string, stdout io.Writer) error {
 	var names []string
-	for line := range strings.Lines(string(input)) {
-		if name := strings.TrimPrefix(strings.TrimSuffix(line, "\n"), "."); m.files[name] != nil {
+	for _, line := range lines {
+		if name := strings.TrimPrefix(line, "."); m.files[name] != nil {
 			names = append(names, name)
 		}
 	}

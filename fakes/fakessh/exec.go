@@ -8,6 +8,7 @@ import (
 	"io"
 	"os"
 	"strings"
+	"sync"
 	"sync/atomic"
 
 	"golang.org/x/crypto/ssh"
@@ -17,6 +18,7 @@ import (
 	"github.com/ncnkit/lifecycle/internal/envelope"
 	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
 	"github.com/ncnkit/lifecycle/ncn"
+	"github.com/ncnkit/lifecycle/ncn/csm"
 	"github.com/ncnkit/lifecycle/ncn/kubeadm"
 )
 
@@ -128,22 +130,22 @@ func (r *execRequest) printEnvelope(text string) {
 	}
 }
 
-// run simulates the scripts of kubeadm, pods, mounts, volumes, scans and services, and interprets
-// all others.
-func (r *execRequest) run(text string) int {
-	simulated, core := kubeadm.Scripts(), ncn.Scripts()
-	for _, name := range []string{
-		"ncn.pod-files", "ncn.mounts", "ncn.mount", "ncn.volumes", "ncn.unsaved", "ncn.services", "ncn.file-users",
-		"ncn.service-states", "ncn.inhibitors", "ncn.rescue-list", "ncn.rescue", "ncn.checksums", "ncn.changed-files",
-	} {
-		simulated[name] = core[name]
-	}
-
-	for name, script := range simulated {
-		if text == script {
-			machine := fakeaccess.MachineOf(r.conn.machine)
-			return machine.RunKubeadmScript(r.conn.boot.ctx, name, r.ch, r.ch, r.ch.Stderr())
+// scriptNames has the names of the scripts that the fakes may simulate, by text.
+var scriptNames = sync.OnceValue(func() map[string]string {
+	names := map[string]string{}
+	for _, scripts := range []map[string]string{ncn.Scripts(), csm.Scripts(), kubeadm.Scripts()} {
+		for name, text := range scripts {
+			names[text] = name
 		}
+	}
+	return names
+})
+
+// run simulates the text if the fakes' table of scripts says so, and otherwise interprets it.
+func (r *execRequest) run(text string) int {
+	machine := fakeaccess.MachineOf(r.conn.machine)
+	if status, ok := machine.SimulateScript(r.conn.boot.ctx, scriptNames()[text], r.ch, r.ch, r.ch.Stderr()); ok {
+		return status
 	}
 	return r.runInNewShell(text)
 }

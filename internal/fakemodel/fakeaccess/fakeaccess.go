@@ -116,11 +116,11 @@ type Machine interface {
 	PulledImages() []string
 	RestartAPIServer()
 	RunGoss(suite string, password lifecycle.Secret) (text []byte, status int, ok bool)
-	RunKubeadmScript(ctx context.Context, name string, stdin io.Reader, stdout, stderr io.Writer) int
 	RunningPodIDs() []string
 	RunsCeph() bool
 	S3HTTPStatus(url string) int
 	Scontrol(args []string, stdout, stderr io.Writer) (status int)
+	SimulateScript(ctx context.Context, name string, stdin io.Reader, stdout, stderr io.Writer) (status int, ok bool)
 	Squeue(list string, stdout, stderr io.Writer) (status int)
 	StopPods()
 	UpgradeControlPlane()
