@@ -179,11 +179,7 @@ func Run(ctx context.Context, s Session, opts ...lifecycle.Option) error {
 	}
 	err = jobs.Join(ctx, id)
 	status, readErr := jobs.Get(ctx, id)
-	err = withNodeList(err, status)
-
-	if lifecycle.KindOf(err).Temporary() && !s.isRetrySafe(ctx, jobs, id) {
-		err = lifecycle.Incomplete.Errorf("%w", err)
-	}
+	err = jobs.ForbidUnsafeRetry(ctx, withNodeList(err, status), s.Spec, identity...)
 	return lifecycle.Wrap(cmp.Or(err, readErr, status.Err()), "")
 }
 
@@ -210,22 +206,6 @@ func withNodeList(err error, status job.Status) error {
 		return listed
 	}
 	return err
-}
-
-// isRetrySafe reports whether [Run] can be called again without rebooting any node a second time.
-// Without an ID, the call may start a new session, which would also take more nodes down.
-func (s Session) isRetrySafe(ctx context.Context, jobs *job.Service, id string) bool {
-	status, err := jobs.Get(ctx, id, job.WithSteps)
-	if err != nil || ctx.Err() != nil { // an interrupted session may have left nodes drained
-		return s.ID != ""
-	}
-
-	return !slices.ContainsFunc(status.Hosts, func(h job.HostStatus) bool {
-		if s.ID == "" {
-			return h.State.IsFailure() || HasBegunReboot(h)
-		}
-		return h.State.IsFailure() && HasBegunReboot(h)
-	})
 }
 
 // Kind returns the job kind for [Spec], using the transports and timeouts of template. The job's
@@ -261,7 +241,7 @@ func Kind(template Session) job.Kind {
 			return s.resolve(ctx)
 		},
 		Preview: template.preview,
-		Journal: template.Journal, NeedsJournal: true,
+		Journal: template.Journal, NeedsJournal: true, RestartsFailedHosts: true,
 		Rollout: func(id string, spec Spec, selection Selection) (*rollout.Rollout, error) {
 			s := template
 			s.ID = id

@@ -91,6 +91,11 @@ type Definition[S Spec, F any] struct {
 	// [Service.Get] call it too, so it must change nothing. Optional.
 	JobsToPause func(ctx context.Context, jobs *Service, spec S, facts F) (map[string]string, error)
 
+	// RestartsFailedHosts declares that a failed host stays out of service, and that its next
+	// attempt starts over. Its error is then temporary only if the request has an ID, and the host
+	// was not disrupted. Default: false.
+	RestartsFailedHosts bool
+
 	// The remaining fields are for requests without an ID: see "Retries" in [Service.Submit].
 	// [Service.Locate] also uses HarmlessPlans.
 
@@ -122,6 +127,8 @@ type Kind struct {
 	journal         journal.Journal
 	needsJournal    bool
 
+	restartsFailedHosts bool
+
 	erases          func(spec json.RawMessage) bool
 	harmlessPlans   []string
 	isTooLateToJoin func(run journal.Status) bool
@@ -148,6 +155,8 @@ func Define[S Spec, F any](d Definition[S, F]) Kind {
 		checkCanExecute: d.callCheckCanExecute,
 		advise:          d.callAdvise,
 		image:           d.callImage,
+
+		restartsFailedHosts: d.RestartsFailedHosts,
 	}
 	if d.IsTooLateToJoin != nil {
 		k.isTooLateToJoin = func(run journal.Status) bool { return isTrueOrPanics(d.IsTooLateToJoin, run) }

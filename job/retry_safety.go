@@ -17,6 +17,17 @@ import (
 // lateReadTimeout limits the journal reads after the caller's context has ended.
 const lateReadTimeout = 5 * time.Second
 
+// ForbidUnsafeRetry returns err, the error of a request's job, but changes a temporary error to
+// [lifecycle.Incomplete] unless it is safe to submit spec with opts: see "Retries" in
+// [Service.Submit]. [Service.Run] does this itself; use it after [Service.Join] or [Service.Wait].
+func (s *Service) ForbidUnsafeRetry(ctx context.Context, err error, spec Spec, opts ...Option) error {
+	req, invalid := newSubmitRequest(spec, opts)
+	if invalid != nil {
+		return lifecycle.Wrap(invalid, "")
+	}
+	return s.forbidUnsafeRetry(ctx, req, err)
+}
+
 // forbidUnsafeRetry changes a temporary error to Incomplete, unless repeating the same call is safe
 // and may succeed.
 func (s *Service) forbidUnsafeRetry(ctx context.Context, req submitRequest, err error) error {
@@ -50,8 +61,12 @@ func (s *Service) isRetrySafe(ctx context.Context, kind Kind, req submitRequest,
 	switch {
 	case slices.ContainsFunc(status.Hosts, HostStatus.needsAttention):
 		return false
+	case req.id != "" && req.id != ended.Run: // a new job repeats all work
+		return statusErr == nil && !status.MayHaveChanged
 	case req.id != "":
-		return !slices.ContainsFunc(status.Hosts, func(h HostStatus) bool { return s.isStuck(ctx, h) })
+		return !slices.ContainsFunc(status.Hosts, func(h HostStatus) bool { return s.isStuck(ctx, kind, h) })
+	case kind.restartsFailedHosts && (isInterrupted || statusErr != nil || status.hasFailedHost()):
+		return false // a new job would take more hosts out of service
 	case statusErr != nil:
 		// A retry joins an open job. Otherwise it starts a job that may repeat a disruption.
 		return !erases && !isInterrupted && ended.State == lifecycle.StateOpen
@@ -72,19 +87,30 @@ func (s *Service) isRetrySafe(ctx context.Context, kind Kind, req submitRequest,
 	})
 }
 
+func (s Status) hasFailedHost() bool {
+	return slices.ContainsFunc(s.Hosts, func(h HostStatus) bool { return h.State.IsFailure() })
+}
+
 func (h HostStatus) isDoneNode() bool { return h.State == HostDone && !rollout.IsJobPhase(h.Name) }
 
 // maxFruitlessRetries is how many times a disrupted host may fail again without reaching a new step
 // before its error stops being temporary.
 const maxFruitlessRetries = 3
 
-// isStuck reports whether retries make no progress on a host that the job has disrupted.
-func (s *Service) isStuck(ctx context.Context, h HostStatus) bool {
-	if !h.State.IsFailure() || h.Attempts <= maxFruitlessRetries {
+// isStuck reports whether a retry would disrupt a failed host again, or retries make no progress on
+// a host that the job has disrupted.
+func (s *Service) isStuck(ctx context.Context, kind Kind, h HostStatus) bool {
+	if !h.State.IsFailure() {
 		return false
 	}
-	attempts, _ := s.readAttempts(ctx, h) // with an ID, a retry is safe even if this read fails
-	return attempts.hasDisrupted && h.Attempts-len(attempts.failedSteps) >= maxFruitlessRetries
+	attempts, err := s.readAttempts(ctx, h)
+	if kind.restartsFailedHosts {
+		return err != nil || attempts.hasDisrupted
+	}
+
+	// The retry resumes the host's work, which is safe even if the read has failed.
+	isFruitless := h.Attempts > maxFruitlessRetries && h.Attempts-len(attempts.failedSteps) >= maxFruitlessRetries
+	return attempts.hasDisrupted && isFruitless
 }
 
 // hostAttempts summarizes all runs of a job on one host.
