@@ -80,6 +80,7 @@ func (s *Service) getWithOwner(ctx context.Context, id string) (Status, error) {
 	if err != nil {
 		return status, err
 	}
+	status.setActivity(status.describeActivity())
 	isMeantToRun := j.Hosts.WasOwned && status.Paused == "" && status.Canceled == ""
 	if status.Owner != "" || !isMeantToRun || s.awaitsHandover(j) {
 		return status, nil
@@ -91,7 +92,7 @@ func (s *Service) getWithOwner(ctx context.Context, id string) (Status, error) {
 		return status, err
 	}
 	if status.State == lifecycle.StateOpen {
-		status.Activity = ActivityInterrupted
+		status.setActivity(ActivityInterrupted)
 	}
 	return status, nil
 }
@@ -124,7 +125,7 @@ func (s *Service) getWithSteps(ctx context.Context, id string) (Status, error) {
 
 	status.Image = s.describeImage(status)
 	status.Advice = slices.DeleteFunc(s.adviseFully(ctx, status), status.isNeedlessContinue)
-	return s.addPausedJobs(ctx, status), nil
+	return s.addPausedJobs(ctx, s.withoutOutdatedAdvice(ctx, status)), nil
 }
 
 // fillSteps sets the fields of a started host that come from its runs.
@@ -194,7 +195,7 @@ func (s *Service) getWithOverview(ctx context.Context, id string) (Status, error
 	status.Image = s.describeImage(status)
 	status.Advice = s.adviseBriefly(status)
 	status.Advice = s.addAdviceOfKind(ctx, status, WithOverview)
-	return s.addPausedJobs(ctx, status), nil
+	return s.addPausedJobs(ctx, s.withoutOutdatedAdvice(ctx, status)), nil
 }
 
 // maxOverviewRuns keeps an overview cheap for a job with thousands of running hosts.
@@ -252,7 +253,7 @@ func (h *HostStatus) setStepsAndFailedStep(steps []journal.StepStatus) {
 	}
 }
 
-// fillWaitReasonAndHandover sets WaitReason, NeedsHandover and the blockers of the hosts.
+// fillWaitReasonAndHandover sets WaitReason, NeedsHandover, the estimate and the blockers of the hosts.
 func (s *Service) fillWaitReasonAndHandover(ctx context.Context, status *Status) error {
 	j, err := scheduler.Load(ctx, s.journal, status.ID)
 	if err != nil {
@@ -286,6 +287,8 @@ func (s *Service) fillWaitReasonAndHandover(ctx context.Context, status *Status)
 	if status.Owner == "" {
 		blocks = r.BlockReasons(ctx, j, s.runConfig().Now())
 	} else {
+		estimate := j.Estimate(s.runConfig().Now())
+		status.TimeLeft, status.Overdue = lifecycle.Duration(estimate.Left), estimate.Overdue
 		reasons = nil // some program is running the job, whether or not this one could
 		blocks = j.RecordedBlockReasons(s.runConfig().Now())
 	}

@@ -14,6 +14,7 @@ type Filter struct {
 	Kind   string            // the name of a [Kind]
 	Host   string            // open jobs with this host, and ended jobs that had a run on it
 	Open   bool              // only jobs that have not ended
+	State  lifecycle.State   // only jobs in this state
 	Labels map[string]string // jobs that have all of these labels
 	Limit  int               // maximum number of jobs; default: no limit
 }
@@ -27,7 +28,7 @@ func (f Filter) matchesJob(s Status) bool {
 	if f.Kind != "" && s.Kind != f.Kind {
 		return false
 	}
-	if f.Open && s.State != lifecycle.StateOpen {
+	if f.Open && s.State != lifecycle.StateOpen || f.State != "" && s.State != f.State {
 		return false
 	}
 	return f.Host == "" || slices.ContainsFunc(s.Hosts, func(h HostStatus) bool { return h.Name == f.Host })
@@ -44,6 +45,8 @@ func (s *Service) List(ctx context.Context, f Filter) ([]Status, error) {
 		queries = []journal.Query{{Open: true}}
 	case f.Host != "":
 		queries = []journal.Query{{Open: true}, {Target: f.Host, Limit: f.Limit}}
+	case f.State != "": // the matches may be far apart
+		queries[0].Limit = 0
 	}
 
 	l := jobLister{Service: s, filter: f, seen: map[string]bool{}, jobs: []Status{}}
@@ -102,6 +105,9 @@ func (l *jobLister) addQueryResults(ctx context.Context, q journal.Query) error 
 		for _, head := range heads {
 			if l.filter.Limit > 0 && len(l.jobs) >= l.filter.Limit {
 				return nil
+			}
+			if journal.IsJob(head.Kind) && l.filter.State != "" && head.State != l.filter.State {
+				continue
 			}
 			err := l.addJobOfRun(ctx, head)
 			if ctx.Err() != nil {

@@ -266,6 +266,10 @@ func (pv *previewer) dryRunJob(ctx context.Context, r *scheduler.Rollout) Status
 		})
 	}
 	planners.Wait()
+	for i, host := range r.Hosts {
+		status.Hosts[i].JobLevel = !scheduler.IsNode(host)
+	}
+	status.setActivity("")
 	return status
 }
 

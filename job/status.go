@@ -29,9 +29,20 @@ type Status struct {
 
 	// MayHaveChanged is false if no attempt of the job has changed a host.
 	MayHaveChanged bool `json:"mayHaveChanged,omitempty"`
-	// Activity is State for display. An open job is "canceling", "paused", [ActivityInterrupted],
-	// "running" while a host is [HostRunning], and otherwise "waiting".
+	// Activity is State in more detail. An open job is "canceling", "paused", [ActivityInterrupted],
+	// "running" while a process is working on a host, and otherwise "waiting".
 	Activity string `json:"activity,omitempty"`
+	// DisplayState is Activity, or "skipped" if the job is done and no node needed work.
+	DisplayState string `json:"displayState,omitempty"`
+	// TimeLeft is estimated from the nodes that are done, and includes soaks. It is zero if it is
+	// unknown, as it is while the job is paused, blocked or without an owner. Overdue is true if a
+	// node is taking longer than usual. [Service.Get] sets both only with a [Detail].
+	TimeLeft lifecycle.Duration `json:"timeLeft,omitempty"`
+	Overdue  bool               `json:"overdue,omitempty"`
+	// SupersededBy is set if the job has ended, and every host that it did not finish has since
+	// been restarted and returned to service. It is the ID of a job that did so. Advice then does
+	// not suggest continuing. [Service.Get] sets the field only with a [Detail].
+	SupersededBy string `json:"supersededBy,omitempty"`
 	// Image is what the job installs or boots; see [Definition].Image. [Service.Get] sets the field
 	// only with a [Detail], and [Service.List] never does.
 	Image string `json:"image,omitempty"`
@@ -87,8 +98,14 @@ type HostStatus struct {
 	Attempts  int            `json:"attempts,omitempty"`
 	Started   time.Time      `json:"started,omitzero"`
 	Ended     time.Time      `json:"ended,omitzero"`
+	// DisplayState is State for display. A [HostRunning] host that no process is working on is
+	// "interrupted" if its job is, and otherwise "unfinished"; it may be drained or powered off. An
+	// Idle host is "skipped", and a waiting host of an ended job is "not started".
+	DisplayState string `json:"displayState,omitempty"`
+	// JobLevel is true if the host is no node but runs once per job, such as [rollout.BeforeJob].
+	JobLevel bool `json:"jobLevel,omitempty"`
 	// Idle is true if the host is [HostDone] because it needed no work, such as a node that did not
-	// meet the job's condition. Show it as skipped.
+	// meet the job's condition.
 	Idle bool `json:"idle,omitempty"`
 	// EarlierRuns are the IDs of the host's failed runs before Run, oldest first.
 	EarlierRuns []string `json:"earlierRuns,omitempty"`
@@ -212,12 +229,50 @@ func statusFromRollout(j scheduler.Status) Status {
 		s.Hosts[i] = HostStatus{
 			Name: h.Host, Group: h.Group, State: hostStateOf(h), ErrorKind: h.Kind, Message: cmp.Or(h.Message, h.Held),
 			Attempts: h.Attempts, Started: h.Started, Ended: h.Ended, Run: h.Run, EarlierRuns: h.EarlierRuns,
-			Causes: h.Causes, Idle: h.Idle,
+			Causes: h.Causes, Idle: h.Idle, JobLevel: !scheduler.IsNode(h.Host),
 		}
 	}
-	s.Activity = s.describeActivity()
+	s.setActivity(s.describeActivity())
 	s.MayHaveChanged = j.Hosts.MayHaveChanged()
 	return s
+}
+
+// Nodes returns Hosts without the job-level ones. Use it to count progress.
+func (s Status) Nodes() []HostStatus {
+	return slices.DeleteFunc(slices.Clone(s.Hosts), func(h HostStatus) bool { return h.JobLevel })
+}
+
+// NotableWait returns WaitReason, unless the hosts are only taking turns or the reason only repeats
+// Paused or Canceled.
+func (s Status) NotableWait() string {
+	if s.TakingTurns || s.Canceled != "" || s.Paused != "" && !s.NeedsHandover {
+		return ""
+	}
+	return s.WaitReason
+}
+
+// setActivity sets Activity and the display states, which depend on it and on Owner.
+func (s *Status) setActivity(activity string) {
+	s.Activity, s.DisplayState = activity, activity
+	wasWorkedOn := func(h HostStatus) bool { return !h.Idle && h.State != HostSkipped }
+	if s.State == lifecycle.StateDone && !slices.ContainsFunc(s.Hosts, wasWorkedOn) {
+		s.DisplayState = string(HostSkipped)
+	}
+
+	for i := range s.Hosts {
+		switch h := &s.Hosts[i]; {
+		case h.Idle:
+			h.DisplayState = string(HostSkipped)
+		case h.State == HostRunning && activity == ActivityInterrupted:
+			h.DisplayState = activity
+		case h.State == HostRunning && s.Owner == "":
+			h.DisplayState = "unfinished"
+		case h.State == HostWaiting && s.State != lifecycle.StateOpen:
+			h.DisplayState = "not started"
+		default:
+			h.DisplayState = string(h.State)
+		}
+	}
 }
 
 func (s Status) describeActivity() string {
@@ -228,7 +283,7 @@ func (s Status) describeActivity() string {
 		return "canceling"
 	case s.Paused != "":
 		return "paused"
-	case s.hasHostInState(HostRunning):
+	case s.Owner != "" && s.hasHostInState(HostRunning):
 		return "running"
 	}
 	return "waiting"

@@ -61,7 +61,7 @@ func (s *Service) waitForChange(ctx context.Context, status Status, seen int64) 
 }
 
 func isSameJobStatus(a, b Status) bool {
-	isSameHost := func(x, y HostStatus) bool { return x.State == y.State }
+	isSameHost := func(x, y HostStatus) bool { return x.State == y.State && x.DisplayState == y.DisplayState }
 	return a.Activity == b.Activity && a.Updated.Equal(b.Updated) && a.Paused == b.Paused && a.Canceled == b.Canceled &&
 		slices.EqualFunc(a.Hosts, b.Hosts, isSameHost)
 }

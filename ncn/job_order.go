@@ -8,6 +8,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/nodelist"
+	"github.com/ncnkit/lifecycle/internal/scheduler"
 	"github.com/ncnkit/lifecycle/job/rollout"
 )
 
@@ -15,8 +16,8 @@ import (
 
 // The hosts of an [Upgrade] that are not nodes. Each runs [PostUpgrade] for one class of nodes.
 const (
-	PostStorage    = "post-storage"
-	PostKubernetes = "post-kubernetes"
+	PostStorage    = scheduler.PostStorage
+	PostKubernetes = scheduler.PostKubernetes
 )
 
 // The groups of an upgrade. Each post-upgrade also has a group, which is named after it.

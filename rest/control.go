@@ -27,6 +27,9 @@ func (s *Server) jobsContract() contract {
 			{"listJobs", "GET", "/jobs", readScopes, ok, "List jobs, newest first",
 				handle(s.listJobSummaries).withParameters(
 					parameter{"open", "Only unfinished jobs.", object{"type": "boolean"}},
+					parameter{"state", "Only jobs in this state, such as failed.", object{"type": "string"}},
+					parameter{"name", "Only the job that an ID, a short ID or a node's name selects. " +
+						"The other parameters then have no effect.", object{"type": "string"}},
 					parameter{"limit", "The maximum number of jobs.", limit})},
 			{"getJob", "GET", "/jobs/{id}", readScopes, ok, "Get the progress of a job", handle(s.getJobProgress)},
 			{"getJobDetail", "GET", "/jobs/{id}/detail", readScopes, ok,

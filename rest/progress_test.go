@@ -128,10 +128,11 @@ func TestJobsOfAllKindsAreListed(t *testing.T) {
 		assert.Equal(t, []string{"maintenance", "backup"}, []string{all[0].Operation, all[1].Operation})
 		assert.Equal(t, map[job.HostState]int{job.HostWaiting: 3}, all[0].Counts)
 
-		for _, query := range []string{"open=true", "limit=1"} {
+		for _, query := range []string{"open=true", "limit=1", "state=open", "name=" + all[0].ID[:8]} {
 			assert.Equal(t, all[:1], getJSON[rest.JobSummaries](t, srv, "/jobs?"+query).Jobs, query)
 		}
-		for _, query := range []string{"open=maybe", "limit=0", "limit=1001"} {
+		assert.Equal(t, all[1:], getJSON[rest.JobSummaries](t, srv, "/jobs?state=done&limit=1").Jobs)
+		for _, query := range []string{"open=maybe", "state=sad", "limit=0", "limit=1001"} {
 			assert.Equal(t, 400, srv.sendRequest(rest.Read, "GET", "/lifecycle/jobs?"+query, "").Code, query)
 		}
 	})

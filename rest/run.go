@@ -25,7 +25,7 @@ type StepProgress struct {
 	Help    string            `json:"help,omitempty"`    // what to check after a failure
 	Outcome lifecycle.Outcome `json:"outcome,omitempty"` // omitted until the step has ended
 	Current bool              `json:"current,omitempty"` // the open run is at this step
-	Label   string            `json:"label,omitempty"`   // the state for display: see [journal.StepStatus.Label]
+	Label   string            `json:"label,omitempty"`   // see [journal.StepStatus.Label]; or "unfinished"
 	Started time.Time         `json:"started,omitzero"`
 	Ended   time.Time         `json:"ended,omitzero"`
 	Output  string            `json:"output,omitempty"` // the error or a note, and the captured output
@@ -62,6 +62,9 @@ func (s *Server) getRunProgress(c *apiCall, _ none) (RunProgress, error) {
 		}
 		if owner == "" {
 			step.Blocker = ""
+		}
+		if owner == "" && step.Running {
+			progress.Label = "unfinished"
 		}
 
 		switch {

@@ -48,7 +48,7 @@ func (a *app) missingJobError(ctx context.Context, jobs *job.Service) error {
 	case len(open) == 1:
 		s := open[0]
 		remark := fmt.Sprintf("for the only open job (%s of %s, %s)",
-			s.Operation, printable.JoinNames(jobNodeNames(s)), labelJobState(s))
+			s.Operation, printable.JoinNames(jobNodeNames(s)), s.DisplayState)
 		next = advice.Retry(a.formatCommandWithout(nil, s.ID), remark)
 	case len(open) == 0 && len(newest) == 1 && newest[0].State == lifecycle.StateFailed:
 		next = a.suggestFor("to see why the newest job has failed", "show", newest[0].ID)

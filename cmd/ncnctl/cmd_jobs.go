@@ -61,7 +61,7 @@ func (a *app) printJobTable(list []job.Status) {
 			nodes = strings.Join(jobHostNames(j), ",")
 		}
 		rows = append(rows, []string{
-			j.ID, j.Operation, labelJobState(j), formatAge(j.Began), formatTime(j.Began), j.Actor, j.Owner,
+			j.ID, j.Operation, j.DisplayState, formatAge(j.Began), formatTime(j.Began), j.Actor, j.Owner,
 			strings.Join(labels, ","), formatHostStateCounts(j), nodes,
 		})
 	}
@@ -78,8 +78,8 @@ func summarizeJobNodes(j job.Status) string {
 		text = fmt.Sprintf("%s +%d", names[0], len(names)-1)
 	}
 
-	state := labelJobState(j)
-	if slices.ContainsFunc(j.Hosts, func(h job.HostStatus) bool { return labelHost(j, h) != state }) {
+	state := j.DisplayState
+	if slices.ContainsFunc(j.Hosts, func(h job.HostStatus) bool { return h.DisplayState != state }) {
 		return joinNonEmpty(" ", text, "("+formatHostStateCounts(j)+")")
 	}
 	return text

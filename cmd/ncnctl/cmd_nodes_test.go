@@ -53,10 +53,10 @@ func TestListingsFitTheTerminal(t *testing.T) {
 		RunningImage: "boot-images/c0ffee00-0000-4000-8000-000000000002", Reachability: ncn.NodeReportedOff,
 		System: ncn.SystemAwaitingRestore, Kubernetes: "cordoned",
 	}}}
-	status := job.Status{ID: id, Operation: "maintain", Activity: "needs-attention", Began: since}
+	status := job.Status{ID: id, Operation: "maintain", DisplayState: "needs-attention", Began: since}
 	for range 100 {
-		status.Hosts = append(status.Hosts, job.HostStatus{Name: "x1000c0s0b0n0", State: job.HostWaiting},
-			job.HostStatus{Name: "x1000c0s0b0n1", State: job.HostFailed})
+		status.Hosts = append(status.Hosts, job.HostStatus{Name: "x1000c0s0b0n0", DisplayState: "not started"},
+			job.HostStatus{Name: "x1000c0s0b0n1", DisplayState: "failed"})
 	}
 
 	var shown strings.Builder

@@ -109,7 +109,7 @@ func (a *app) adviseOnView(ctx context.Context, status job.Status, node *ncn.Nod
 // withoutAdviceInWaitReason drops the advice to use another program if the job is waiting for that
 // program, because its wait reason then has the same cause.
 func withoutAdviceInWaitReason(s job.Status) job.Status {
-	if showsWaitReason(s) && s.Owner == "" && s.Canceled == "" {
+	if s.NotableWait() != "" && s.Owner == "" {
 		isOtherProgram := func(a job.Advice) bool { return a.Remedy == job.RemedyOtherProgram }
 		s.Advice = slices.DeleteFunc(slices.Clone(s.Advice), isOtherProgram)
 	}
@@ -180,12 +180,18 @@ func (a *app) printJob(s job.Status, host string) {
 	out.printf("Started %s by %s; updated %s", formatTime(s.Began), cmp.Or(s.Actor, "-"), formatTime(s.Updated))
 	out.printField("Owner", describeOwner(s))
 	printWhyJobStopped(out, s)
+	if s.TimeLeft > 0 {
+		out.printField("Time left", "about "+formatDuration(time.Duration(s.TimeLeft)))
+	}
+	if s.Overdue {
+		out.printf("Taking longer than usual")
+	}
 
 	if len(s.Hosts) == 1 {
 		host = s.Hosts[0].Name
 	} else {
 		out.printBlankLine()
-		printHostTable(out, s, s.Hosts, host)
+		printHostTable(out, s.Hosts, host)
 	}
 	for _, h := range s.Hosts {
 		if h.Name == host {
@@ -202,9 +208,9 @@ func (a *app) printJob(s job.Status, host string) {
 // printHostProgress prints a node's state, its phases or with --verbose its steps, and its message.
 func (a *app) printHostProgress(s job.Status, h job.HostStatus) {
 	out := a.stdout
-	out.printf("%s: %s", h.Name, labelHost(s, h))
+	out.printf("%s: %s", h.Name, h.DisplayState)
 	if a.Verbose {
-		printSteps(out, s, h)
+		printSteps(out, h)
 	} else {
 		printPhases(out, s, h)
 		h.Message = advice.WithStepNames(h.Message, h.Steps)
@@ -241,7 +247,7 @@ func printPhases(out *console, s job.Status, h job.HostStatus) {
 	}
 }
 
-func printSteps(out *console, s job.Status, h job.HostStatus) {
+func printSteps(out *console, h job.HostStatus) {
 	if len(h.Steps) == 0 {
 		return
 	}
@@ -250,7 +256,7 @@ func printSteps(out *console, s job.Status, h job.HostStatus) {
 	for i, step := range h.Steps {
 		label := step.Label()
 		if step.Running {
-			label = labelHostState(s, job.HostRunning)
+			label = h.DisplayState
 		}
 		message := firstLine(cmp.Or(step.Message, step.Summary))
 		if step.ID == h.FailedStep { // the cause follows the table

@@ -44,7 +44,8 @@ type progressView interface {
 type jobProgress struct {
 	id                   string
 	titles               map[string]string // phase titles by step ID
-	done, skipped, total int               // numbers of hosts
+	done, skipped, total int               // numbers of hosts; only total includes jobLevel
+	jobLevel             []string          // the hosts that are not nodes
 	wait                 notice
 	nodes                []*nodeProgress // the running nodes
 	failures             []*nodeProgress // the failed nodes, even if their cleanup is still running
@@ -54,6 +55,8 @@ func newJobProgress(begin lifecycle.Event, s job.Status) *jobProgress {
 	j := &jobProgress{id: begin.Job, titles: phaseTitlesOf(s), total: begin.Total}
 	for _, h := range s.Hosts {
 		switch {
+		case h.JobLevel:
+			j.jobLevel = append(j.jobLevel, h.Name)
 		case h.Idle, h.State == job.HostSkipped:
 			j.skipped++
 		case h.State == job.HostDone:
@@ -65,7 +68,7 @@ func newJobProgress(begin lifecycle.Event, s job.Status) *jobProgress {
 
 // describeCounts returns a text such as "2 of 6 done, 3 skipped".
 func (j *jobProgress) describeCounts() string {
-	text := fmt.Sprintf("%d of %d done", j.done, j.total)
+	text := fmt.Sprintf("%d of %d done", j.done, j.total-len(j.jobLevel))
 	if j.skipped > 0 {
 		text += fmt.Sprintf(", %d skipped", j.skipped)
 	}
@@ -232,14 +235,15 @@ func (p *progressDisplay) applyNodeEvent(e lifecycle.Event) {
 
 func (p *progressDisplay) endNode(j *jobProgress, n *nodeProgress, e lifecycle.Event) {
 	j.nodes = slices.DeleteFunc(j.nodes, func(other *nodeProgress) bool { return other == n })
-	switch e.Outcome {
-	case lifecycle.OutcomeFailed:
+	switch {
+	case e.Outcome == lifecycle.OutcomeFailed:
 		j.noteFailure(n, e.Detail, e.Time)
-	case lifecycle.OutcomeDone:
+	case e.Outcome != lifecycle.OutcomeDeferred && slices.Contains(j.jobLevel, n.name): // not counted
+	case e.Outcome == lifecycle.OutcomeDone:
 		j.done++
-	case lifecycle.OutcomeSkipped, lifecycle.OutcomeUnchanged:
+	case e.Outcome == lifecycle.OutcomeSkipped, e.Outcome == lifecycle.OutcomeUnchanged:
 		j.skipped++
-	case lifecycle.OutcomeDeferred:
+	case e.Outcome == lifecycle.OutcomeDeferred:
 		n.isDeferred = true
 		// A closing window defers all remaining nodes at once. The job's result summarizes them.
 		if len(n.steps) == 0 && !p.app.isServer() {

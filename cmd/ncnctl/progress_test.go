@@ -301,6 +301,20 @@ func TestRetriedNodeIsNotSaidToBeUntouched(t *testing.T) {
 	require.False(t, endedBeforeDisruption(host))
 }
 
+func TestProgressCountsOnlyNodes(t *testing.T) {
+	hosts := []job.HostStatus{
+		{Name: "before-job", State: job.HostDone, JobLevel: true},
+		{Name: "worker1", State: job.HostDone},
+		{Name: "after-job", State: job.HostRunning, JobLevel: true},
+	}
+	j := newJobProgress(lifecycle.Event{Total: len(hosts)}, job.Status{Hosts: hosts})
+	display := progressDisplay{view: &checklistView{out: &console{w: io.Discard}}}
+
+	display.endNode(j, &nodeProgress{name: "after-job"}, lifecycle.Event{Outcome: lifecycle.OutcomeDone})
+
+	require.Equal(t, "1 of 1 done", j.describeCounts())
+}
+
 func BenchmarkChecklistOfManyNodes(b *testing.B) {
 	j := &jobProgress{total: 5000}
 	for range j.total {

@@ -11,8 +11,6 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/advice"
 	"github.com/ncnkit/lifecycle/job"
-	"github.com/ncnkit/lifecycle/job/rollout"
-	"github.com/ncnkit/lifecycle/ncn"
 )
 
 // activityOfOperation has the operations whose heading reads well with a verb.
@@ -82,7 +80,7 @@ func (a *app) printMultiNodeResult(s job.Status, reported string) {
 	out.printf("%s", formatJobSummary(s))
 	printWhyJobStopped(out, s)
 	if len(hosts) > 0 {
-		printHostTable(out, s, hosts, reported)
+		printHostTable(out, hosts, reported)
 	}
 	for _, h := range s.Hosts {
 		if h.Name != reported {
@@ -121,16 +119,7 @@ func formatJobSummary(s job.Status) string {
 	if len(s.Hosts) == 1 {
 		nodes = s.Hosts[0].Name
 	}
-	return fmt.Sprintf("Job %s: %s %s (%s)", s.ID, s.Operation, labelJobState(s), nodes)
-}
-
-// labelJobState returns the job's activity, or "skipped" if it has ended without working on a node.
-func labelJobState(s job.Status) string {
-	wasWorkedOn := func(h job.HostStatus) bool { return !h.Idle && h.State != job.HostSkipped }
-	if s.State == lifecycle.StateDone && !slices.ContainsFunc(s.Hosts, wasWorkedOn) {
-		return string(job.HostSkipped)
-	}
-	return s.Activity
+	return fmt.Sprintf("Job %s: %s %s (%s)", s.ID, s.Operation, s.DisplayState, nodes)
 }
 
 func printWhyJobStopped(out *console, s job.Status) {
@@ -141,21 +130,14 @@ func printWhyJobStopped(out *console, s job.Status) {
 	if countHostsInState(s, job.HostWaiting) > 0 {
 		out.printField("Halted", withLimitFlag(s.Halted, s.SuggestedLimit))
 	}
-	if showsWaitReason(s) {
-		out.printField("Not starting more nodes", withLimitFlag(s.WaitReason, s.SuggestedLimit))
+	if wait := s.NotableWait(); wait != "" {
+		out.printField("Not starting more nodes", withLimitFlag(wait, s.SuggestedLimit))
 	}
-}
-
-// showsWaitReason reports whether the job has a wait reason other than a pause, which has its own
-// line.
-func showsWaitReason(s job.Status) bool {
-	isOnlyPaused := s.Paused != "" && s.Canceled == "" && !s.NeedsHandover
-	return s.WaitReason != "" && !isOnlyPaused
 }
 
 // printHostTable prints a row for each of the hosts. The message of the host named reported is
 // printed further down.
-func printHostTable(out *console, s job.Status, hosts []job.HostStatus, reported string) {
+func printHostTable(out *console, hosts []job.HostStatus, reported string) {
 	rows := [][]string{{"NODE", "STATE", "TRIES", "TIME", "MESSAGE"}}
 	wasRetried := slices.ContainsFunc(hosts, func(h job.HostStatus) bool { return h.Attempts > 1 })
 	for _, h := range hosts {
@@ -170,7 +152,7 @@ func printHostTable(out *console, s job.Status, hosts []job.HostStatus, reported
 		if h.Name == reported && message != "" {
 			message = "see below"
 		}
-		rows = append(rows, []string{h.Name, labelHost(s, h), tries, elapsed, message})
+		rows = append(rows, []string{h.Name, h.DisplayState, tries, elapsed, message})
 	}
 	out.printTable(rows)
 }
@@ -182,27 +164,6 @@ func durationOfHost(h job.HostStatus) time.Duration {
 	return h.Ended.Sub(h.Started)
 }
 
-// labelHost is like labelHostState, but does not call a node done if it needed no work.
-func labelHost(s job.Status, h job.HostStatus) string {
-	if h.Idle {
-		return string(job.HostSkipped)
-	}
-	return labelHostState(s, h.State)
-}
-
-// labelHostState returns the label for a node's state, which depends on the state of its job.
-func labelHostState(s job.Status, state job.HostState) string {
-	switch {
-	case state == job.HostRunning && s.Activity == job.ActivityInterrupted:
-		return s.Activity
-	case state == job.HostRunning && s.Stopped && s.Owner == "":
-		return "unfinished"
-	case state == job.HostWaiting && s.State != lifecycle.StateOpen:
-		return "not started"
-	}
-	return string(state)
-}
-
 func jobHostNames(s job.Status) (names []string) {
 	for _, h := range s.Hosts {
 		names = append(names, h.Name)
@@ -210,14 +171,7 @@ func jobHostNames(s job.Status) (names []string) {
 	return names
 }
 
-// jobNodeNames is like jobHostNames, but omits post-upgrades and the phases that run once per job.
-func jobNodeNames(s job.Status) []string {
-	return slices.DeleteFunc(jobHostNames(s), runsOncePerJob)
-}
-
-func runsOncePerJob(host string) bool {
-	return rollout.IsJobPhase(host) || host == ncn.PostStorage || host == ncn.PostKubernetes
-}
+func jobNodeNames(s job.Status) []string { return jobHostNames(job.Status{Hosts: s.Nodes()}) }
 
 func countHostsInState(s job.Status, state job.HostState) (n int) {
 	for _, h := range s.Hosts {
@@ -230,10 +184,9 @@ func countHostsInState(s job.Status, state job.HostState) (n int) {
 
 // formatHostStateCounts counts a job's nodes, in a text such as "2 done, 1 waiting".
 func formatHostStateCounts(s job.Status) string {
-	nodes := slices.DeleteFunc(slices.Clone(s.Hosts), func(h job.HostStatus) bool { return runsOncePerJob(h.Name) })
 	var parts []string
-	for _, group := range groupInOrder(nodes, func(h job.HostStatus) string { return labelHost(s, h) }) {
-		parts = append(parts, fmt.Sprint(len(group), " ", labelHost(s, group[0])))
+	for _, group := range groupInOrder(s.Nodes(), func(h job.HostStatus) string { return h.DisplayState }) {
+		parts = append(parts, fmt.Sprint(len(group), " ", group[0].DisplayState))
 	}
 	return strings.Join(parts, ", ")
 }

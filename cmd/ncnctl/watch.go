@@ -39,7 +39,10 @@ func (a *app) watchJob(ctx context.Context, jobs *job.Service, id string) jobEnd
 		}
 
 		display.heading = a.formatHeading(status)
-		display.readJob = func(string) job.Status { return job.Status{Kind: status.Kind, Spec: status.Spec} }
+		display.readJob = func(string) job.Status { // without the nodes, which the events count
+			rest := slices.DeleteFunc(slices.Clone(status.Hosts), func(h job.HostStatus) bool { return !h.JobLevel })
+			return job.Status{Kind: status.Kind, Spec: status.Spec, Hosts: rest}
+		}
 		for _, e := range listEventsBetween(shown, status) {
 			display.handleEvent(e)
 		}

@@ -14,6 +14,17 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
+// The hosts that run the post-upgrades of package ncn.
+const (
+	PostStorage    = "post-storage"
+	PostKubernetes = "post-kubernetes"
+)
+
+// IsNode reports whether a host is a node, rather than work that runs once for the whole job.
+func IsNode(host string) bool {
+	return !rollout.IsJobPhase(host) && host != PostStorage && host != PostKubernetes
+}
+
 func (c *coordinator) recordEnd(ctx context.Context, state lifecycle.State, cause error) {
 	rec := journal.Record{Type: journal.RecordEnd, State: state, Message: c.formatSummary()}
 	if cause != nil {
@@ -108,12 +119,13 @@ func (s *State) listFailures() (failures nameList) {
 	return failures
 }
 
-// formatSummary describes the first failures and deferrals, and counts the hosts by outcome.
+// formatSummary describes the first failures and deferrals, and counts the nodes by outcome.
 func (c *coordinator) formatSummary() string {
 	counts := map[string]int{}
 	for i := range c.state.Hosts {
 		h := &c.state.Hosts[i]
 		switch {
+		case !IsNode(h.Host):
 		case h.State == lifecycle.StateCanceled && c.state.Canceled != "": // else only its run was canceled
 			counts["canceled"]++
 		case h.Idle:
