@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
@@ -39,7 +40,9 @@ func (b BMC) Address() power.BMC { return power.BMCOf(b.Machine.Node) }
 // powerOptions returns options that report the progress of a power operation to the run's
 // observers.
 func (b BMC) powerOptions(ctx context.Context) []power.Option {
-	opts := []power.Option{power.WithProgress(func(what, why string) { lifecycle.NotifyWaiting(ctx, what, why) })}
+	opts := []power.Option{power.WithProgress(func(what, why string) {
+		lifecycle.NotifyWaiting(ctx, strings.Replace(what, b.Address().String(), b.Machine.Node.Name, 1), why)
+	})}
 	if poll := b.Machine.SitePollInterval; poll > 0 {
 		opts = append(opts, power.WithPollInterval(poll, poll))
 	}
