@@ -46,7 +46,9 @@ token=$(printf 'user = "%s:%s"\n' "$(field username <<<"$client")" "$(field pass
   curl --config - --fail --silent --show-error --data 'grant_type=client_credentials&scope=read' \
     "$(sed -n 's/^  url: //p' "$dir/lab/server.yaml")" | field access_token)
 url="$(field url <"$dir/server.log")/#job=$job&token=$token"
-printf '%s\n' "Try also: $dir/bin/ncnctl --site $dir/lab/site.yaml pause $job --reason test" \
+printf '%s\n' "To run the page's commands in another terminal:" \
+  "  export NCNCTL_SITE=$(printf %q "$dir/lab/site.yaml") PATH=$(printf %q "$dir/bin"):\$PATH" \
+  "Try also: ncnctl pause $job --reason test" \
   'Ctrl-C ends the lab. The page, with a token for one hour:' "$url"
 for opener in "${BROWSER:-}" xdg-open open; do
   if command -v "$opener" >/dev/null; then

@@ -5,41 +5,42 @@ const ROWS_PER_PAGE = 25;
 const NEWEST_JOBS = 50;
 const MAX_SUMMARY = 80; // characters
 const JOB_INTERVAL = 2000; // milliseconds
-const INACTIVE_JOB_INTERVAL = 30000; // the advice for a halted job reads the backup store
+const ADVICE_LIFETIME = 30000; // the advice for a halted job reads the backup store
 const LIST_INTERVAL = 5000;
-const REQUEST_TIMEOUT = 45000;
+const STALE_AFTER = 3000; // without a reply
+const REQUEST_TIMEOUT = 75000; // the server may need a minute for the advice
+const UNSUCCESSFUL_STATES = ['failed', 'refused', 'unknown', 'needs-attention', 'deferred', 'canceled'];
 const TOKEN_KEY = `token ${location.pathname}`;
 
 // The states of jobs, hosts, steps and locks, in the order of a progress bar.
 // All others are failures.
 const COLORS = {
-  done: 'good', unchanged: 'good', warning: 'warn', skipped: 'warn', deferred: 'warn', canceled: 'warn', running: 'busy',
-  interrupted: 'warn', canceling: 'warn', paused: 'warn', held: 'warn', 'handed-over': 'warn', drained: 'warn',
-  waiting: 'idle', 'not started': 'idle',
+  done: 'good', unchanged: 'good', warning: 'warn', skipped: 'warn', deferred: 'warn', canceled: 'warn',
+  running: 'busy', interrupted: 'warn', unfinished: 'warn', canceling: 'warn', paused: 'warn', held: 'warn',
+  'handed-over': 'warn', drained: 'warn', waiting: 'idle', 'not started': 'idle',
 };
 const colorOf = (state) => COLORS[state] ?? 'bad';
 const hasFailed = (host) => colorOf(host.state) === 'bad';
 const byId = (id) => document.getElementById(id);
 
-// labelState returns the state of a host or step for display, as in ncnctl. Nothing runs in an interrupted
-// job, and nothing waits in a job that has ended.
-function labelState(job, state) {
-  if (state === 'running' && job.activity === 'interrupted') return 'interrupted';
-  if (state === 'waiting' && job.state !== 'open') return 'not started';
-  return state;
-}
-
 // Requests
 
-async function get(path) {
+// get throws an error with the HTTP status, or with status 0 if the server cannot be reached.
+async function get(path, timeout = REQUEST_TIMEOUT) {
+  const fail = (status, message) => { throw Object.assign(new Error(message), { status }); };
+  const unreachable = () => fail(0, 'Cannot reach the server');
   const token = sessionStorage.getItem(TOKEN_KEY);
+  if (/[^ -~]/.test(token ?? '')) fail(401, 'it contains a character that is not ASCII, such as … or a curly quote');
+
   const reply = await fetch(path, {
     headers: token ? { Authorization: `Bearer ${token}` } : {},
-    signal: AbortSignal.timeout(REQUEST_TIMEOUT),
-  });
-  if (reply.ok) return reply.json();
-  const body = await reply.json().catch(() => ({}));
-  throw Object.assign(new Error(body.message ?? `The server returned ${reply.status}.`), { status: reply.status });
+    signal: AbortSignal.timeout(timeout),
+    cache: 'no-store',
+  }).catch(unreachable);
+  if (reply.ok) return reply.json().catch(unreachable);
+  const { message } = await reply.json().catch(() => ({}));
+  if (!message && reply.status > 500) unreachable(); // the reply is a proxy's
+  return fail(reply.status, message ?? `The server returned ${reply.status}`);
 }
 
 const endedRuns = new Map(); // keyed by run, attempt and end time, because a run can be reopened
@@ -90,6 +91,18 @@ function patch(node, wanted) {
   });
 }
 
+// render is like patch, but moves the focus from a replaced link to the link with the same data-key, or else to
+// the one that its data-fallback names.
+function render(node, content) {
+  const focused = document.activeElement;
+  patch(node, el('div', content));
+  if (focused.isConnected) return;
+  const find = (key = '') => node.querySelector(`[data-key="${CSS.escape(key)}"]`);
+  (find(focused.dataset.key) ?? find(focused.dataset.fallback))?.focus({ preventScroll: true });
+}
+
+const focusKey = (key, fallback = '') => ({ 'data-key': key, 'data-fallback': fallback });
+
 function linkTo(state) {
   return { href: `#${new URLSearchParams(Object.entries(state).filter(([, value]) => value))}` };
 }
@@ -124,12 +137,13 @@ const formatTime = (time) => `${new Date(time).toISOString().slice(0, 10)} ${for
 const formatNumber = (number) => number.toLocaleString('en');
 const sum = (numbers) => numbers.reduce((a, b) => a + b, 0);
 
-// periodOf returns the start and the end of a host or a step, in milliseconds.
-const periodOf = (item, now) => [Date.parse(item.started), item.ended ? Date.parse(item.ended) : now];
+// periodOf returns the start and the end of a host or a step, in milliseconds. One that was abandoned ends at
+// its last known activity.
+const periodOf = (item, now) => [Date.parse(item.started), Date.parse(item.ended ?? item.abandoned) || now];
 
 function durationOf(item, now) {
   const [start, end] = periodOf(item, now);
-  return item.started && formatDuration(end - start);
+  return item.started && !item.abandoned && formatDuration(end - start);
 }
 
 function countStates(states) {
@@ -153,25 +167,39 @@ function progressBar(counts) {
   }));
 }
 
-function stateFilter({ job, state }, counts) {
-  const link = (name, label) =>
-    el('a', linkTo({ job, state: name }), name === state && { 'aria-current': 'true' }, label);
+// stateFilter also offers the uncounted states.
+function stateFilter({ job, state }, counts, uncounted = []) {
+  const link = (name, label) => el('a', linkTo({ job, state: name }), focusKey(`state ${name}`, 'state undefined'),
+    name === state && { 'aria-current': 'true' }, label);
   const choices = sortCounts(state ? { [state]: 0, ...counts } : counts); // the chosen state stays visible
-  return [link(undefined, 'all'), choices.map(([name, count]) => link(name, `${formatNumber(count)} ${name}`))];
+  return [
+    link(undefined, 'all'),
+    choices.map(([name, count]) => link(name, `${formatNumber(count)} ${name}`)),
+    uncounted.filter((name) => !counts[name] && name !== state).map((name) => link(name, name)),
+  ];
 }
 
 // The list of jobs
 
 async function viewJobs(place) {
-  const [open, newest] = await Promise.all([get('jobs?open=true&limit=1000'), get(`jobs?limit=${NEWEST_JOBS}`)]);
-  const jobs = [...open.jobs, ...newest.jobs.filter((job) => !open.jobs.some((other) => other.id === job.id))];
-  const selected = jobs.filter((job) => !place.state || job.activity === place.state);
+  const searchesAll = UNSUCCESSFUL_STATES.includes(place.state);
+  const lists = await Promise.all([
+    get('jobs?open=true&limit=1000'),
+    get(`jobs?limit=${NEWEST_JOBS}`),
+    searchesAll ? get(`jobs?state=${place.state}&limit=1000`) : { jobs: [] },
+  ]);
+  const [open, newest] = lists;
+  const jobs = [...new Map(lists.flatMap((list) => list.jobs).map((job) => [job.id, job])).values()];
+  const selected = jobs.filter((job) => !place.state || job.displayState === place.state);
+  const counts = countStates(jobs.map((job) => job.displayState));
+  const hasOlder = newest.jobs.length === NEWEST_JOBS;
   return [
     el('h1', 'Jobs', newest.cluster && ` on ${newest.cluster}`),
     notice('bad', 'Unreadable jobs', open.damage ?? newest.damage),
-    newest.jobs.length === NEWEST_JOBS && el('p.faint', `Only open jobs and the newest ${NEWEST_JOBS} are listed.`),
+    hasOlder && el('p.faint', searchesAll ? 'Older jobs in this state are listed too.'
+      : `Only open jobs and the newest ${NEWEST_JOBS} are listed. For older ones, search or select a state.`),
     jobs.length === 0 ? el('p.faint', 'There are no jobs.') : [
-      el('nav', stateFilter(place, countStates(jobs.map((job) => job.activity)))),
+      el('nav', stateFilter(place, counts, hasOlder ? UNSUCCESSFUL_STATES : [])),
       el('table.jobs', headings('Job', 'Operation', 'State', 'Nodes', 'Progress', 'Started', 'User'),
         el('tbody', selected.map(jobRow))),
     ],
@@ -182,12 +210,13 @@ const hasNoOwner = (job) => job.state === 'open' && !job.owner;
 
 function jobRow(job) {
   const others = job.nodes - 1;
-  const counts = Object.fromEntries(Object.entries(job.counts).map(([state, n]) => [labelState(job, state), n]));
+  const counts = job.displayCounts;
   const legend = sortCounts(counts).map(([state, count]) => `${formatNumber(count)} ${state}`);
   return el('tr',
-    el('td.line', el('a', linkTo({ job: job.id }), job.id)),
+    el('td.line', el('a', linkTo({ job: job.id }), focusKey(`job ${job.id}`), job.id)),
     el('td', job.operation),
-    el('td', badge(job.activity), hasNoOwner(job) && el('div.detail', 'no owner')),
+    el('td', badge(job.displayState), job.state === 'open' && job.paused && el('div.detail.reason', job.paused),
+      hasNoOwner(job) && el('div.detail', 'no owner')),
     el('td', job.firstHost, others > 0 && ` and ${formatNumber(others)} more`),
     el('td.line', progressBar(counts), el('span.detail', legend.join(', '))),
     el('td.detail', formatTime(job.began)),
@@ -196,71 +225,101 @@ function jobRow(job) {
 
 // One job
 
-// viewJob also adapts polling.interval to the job's activity.
-async function viewJob(place, polling) {
-  const progress = await get(`jobs/${encodeURIComponent(place.job)}`);
+// getProgress accepts a short ID or a node's name too. For a job that is not making progress, it polls the cheap
+// summary, and reuses the last reply until the summary changes or the advice is old.
+async function getProgress(name, last) {
+  const isInProgress = last.progress?.job.owner && !last.progress.job.paused;
+  if (!isInProgress) {
+    const { jobs: [summary] } = await get(`jobs?${new URLSearchParams({ name: last.id ?? name })}`);
+    const text = JSON.stringify(summary);
+    const hasRunningNode = summary.displayCounts.running > 0;
+    if (text === last.summary && !hasRunningNode && Date.now() - last.time < ADVICE_LIFETIME) return last.progress;
+    Object.assign(last, { id: summary.id, next: text });
+  }
+  const progress = await get(`jobs/${encodeURIComponent(last.id)}`);
+  Object.assign(last, { progress, summary: !isInProgress && last.next, time: Date.now() });
+  return progress;
+}
+
+async function viewJob(requested, last) {
+  const progress = structuredClone(await getProgress(requested.job, last));
   const { job } = progress;
-  for (const host of job.hosts) host.state = host.idle ? 'skipped' : labelState(job, host.state);
-  polling.interval = isRunning(job) ? JOB_INTERVAL : INACTIVE_JOB_INTERVAL;
-  const counts = countStates(job.hosts.map((host) => host.state));
-  const selected = job.hosts.filter((host) => !place.state || host.state === place.state);
+  const place = { ...requested, job: job.id };
+  for (const host of job.hosts) {
+    host.isAbandoned = host.state === 'running' && host.displayState !== 'running';
+    host.state = host.displayState;
+  }
+  const nodes = job.hosts.filter((host) => !host.jobLevel);
+  const counts = countStates(nodes.map((host) => host.state));
+  const selected = place.state ? nodes.filter((host) => host.state === place.state) : job.hosts;
   const page = choosePage(selected, place);
   const hosts = selected.slice((page - 1) * ROWS_PER_PAGE, page * ROWS_PER_PAGE);
   const runs = await Promise.all(hosts.map(getRun));
-  for (const step of runs.flatMap((run) => run.steps)) step.label = labelState(job, step.label);
+  hosts.forEach((host, i) => host.isAbandoned && stopClocks(host, runs[i].steps));
   const now = Date.parse(job.state === 'open' ? progress.now : job.updated);
   const isLarge = job.hosts.length > ROWS_PER_PAGE;
   return [
-    jobSummary(progress, counts, now),
+    el('p', el('a.back', linkTo({}), '← All jobs')),
+    jobSummary(progress, nodes, counts, now),
     el('section', jobNotices(progress)),
-    isLarge && [hostMap(job), hostNavigation(place, counts, page, selected.length)],
+    isLarge && [hostMap(job.id, nodes), hostNavigation(place, counts, page, selected.length)],
     hostTable({ ...place, page: isLarge && page }, hosts, runs, now),
   ];
 }
 
-// isRunning includes a paused or canceled job whose nodes are still finishing.
-const isRunning = (job) => job.hosts.some((host) => labelState(job, host.state) === 'running');
+// stopClocks keeps the times of an abandoned host and of its current step from growing.
+function stopClocks(host, steps) {
+  const current = steps.find((step) => step.current);
+  host.abandoned = current?.started ?? host.started;
+  if (current) Object.assign(current, { abandoned: host.abandoned, label: host.state, blocker: undefined });
+}
 
 // choosePage returns the page of the first running or failed node, unless the user chose a page or a node.
 function choosePage(hosts, place) {
   if (place.page > 0) return Math.max(1, Math.min(Math.floor(place.page), Math.ceil(hosts.length / ROWS_PER_PAGE)));
-  const isInProgress = (host) => ['running', 'interrupted'].includes(host.state);
+  const isInProgress = (host) => host.state === 'running' || host.isAbandoned;
   const tests = [(host) => host.name === place.host, isInProgress, hasFailed];
   const index = tests.map((test) => hosts.findIndex(test)).find((i) => i >= 0) ?? 0;
   return Math.floor(index / ROWS_PER_PAGE) + 1;
 }
 
-function jobSummary({ cluster, job, operation, timeLeft }, counts, now) {
-  const failed = job.hosts.filter(hasFailed).length;
-  const estimate = timeLeft === undefined
-    ? el('span.faint', 'time left: unknown')
-    : figure(`about ${formatDuration(parseDuration(timeLeft))}`, 'left');
+function jobSummary({ cluster, job, operation }, nodes, counts, now) {
+  const failed = nodes.filter(hasFailed).length;
+  const estimate = [
+    job.timeLeft && figure(`about ${formatDuration(parseDuration(job.timeLeft))}`, 'left'),
+    job.overdue && el('b.waits', 'Taking longer than usual'),
+    !job.timeLeft && !job.overdue && el('span.faint', 'time left: unknown'),
+  ];
+  const isStandingStill = hasNoOwner(job) || (job.state === 'open' && job.paused && !counts.running);
   return el('section',
-    el('h1', operation, cluster && ` on ${cluster}`, el('small.faint', job.id), badge(job.activity)),
+    el('h1', operation, cluster && ` on ${cluster}`, el('small.faint', job.id), badge(job.displayState)),
     job.image && el('p.image', `Image: ${job.image}`),
     el('p.faint', `Started ${formatTime(job.began)}`, job.actor && ` by ${job.actor}`,
       job.owner && `. Owner: ${job.owner}`),
     el('div.figures',
-      figure(`${formatNumber(counts.done ?? 0)} of ${formatNumber(job.hosts.length)}`, 'done'),
+      figure(`${formatNumber(counts.done ?? 0)} of ${formatNumber(nodes.length)}`, 'done'),
       failed > 0 && figure(formatNumber(failed), 'failed'),
+      counts.skipped > 0 && figure(formatNumber(counts.skipped), 'skipped'),
       counts.deferred > 0 && figure(formatNumber(counts.deferred), 'deferred'),
-      figure(formatDuration(now - Date.parse(job.began)), 'elapsed'),
-      job.state === 'open' && job.activity !== 'interrupted' && estimate),
+      !isStandingStill && figure(formatDuration(now - Date.parse(job.began)), 'elapsed'),
+      !isStandingStill && job.state === 'open' && estimate),
     progressBar(counts));
 }
 
-function jobNotices({ job, hints = [], losses = {}, next = [], alternatives = [] }) {
+function jobNotices({ job, notableWait, hints = [], losses = {}, next = [], alternatives = [] }) {
   const failures = job.hosts.filter(hasFailed).slice(0, 3).map((host) =>
-    el('p', el('a', linkTo({ job: job.id, host: host.name }), host.name), ` ${host.state}: `, firstLine(host.message)));
+    el('p', el('a', linkTo({ job: job.id, host: host.name }), host.name),
+      ` ${host.state}: `, firstLine(host.message)));
   const commands = [
     ...next.map((command, i) => [el('b', i === 0 ? 'Next' : 'Then'), el('code', command)]),
     ...alternatives.map((command, i) => [el('b', i + next.length === 0 ? 'Optional' : 'Or'), el('code', command)]),
   ];
   return [
-    hasNoOwner(job) && notice('warn', 'No owner', `the last owner was ${job.lastOwner ?? 'not recorded'}`),
-    notice(job.takingTurns ? 'idle' : 'warn', 'Not starting more nodes', job.waitReason),
+    hasNoOwner(job) && notice('warn', 'No process is running the job', `the last owner was ${job.lastOwner ?? 'not recorded'}`),
+    job.state === 'open' && notice('warn', 'Paused', job.paused),
+    notice('warn', 'Not starting more nodes', notableWait),
     notice('warn', 'Suggested limit', job.suggestedLimit && `maxUnavailable ${job.suggestedLimit}`),
-    job.state !== 'open' && notice('warn', 'Canceled', job.canceled),
+    notice('warn', 'Canceled', job.canceled),
     job.state !== 'done' && notice(job.state === 'deferred' ? 'warn' : 'bad', 'Result', describeResult(job)),
     failures.length > 0 && el('div.notice.bad', failures),
     Object.entries(losses).map(([host, list]) =>
@@ -270,10 +329,10 @@ function jobNotices({ job, hints = [], losses = {}, next = [], alternatives = []
   ];
 }
 
-// describeResult omits what the list of failed nodes already shows: their causes, and that they have failed.
+// describeResult omits what other notices show: who canceled the job, which nodes have failed, and why.
 function describeResult(job) {
   const failed = job.hosts.filter(hasFailed);
-  if (failed.length === 0) return job.message;
+  if (failed.length === 0) return job.canceled ? job.halted : job.message;
   return failed.some((host) => job.halted?.endsWith(`${host.name} failed`)) ? '' : job.halted;
 }
 
@@ -284,9 +343,9 @@ function lossItem({ id, description, remedy, accepted }) {
 
 const firstLine = (text = '') => text.split('\n')[0];
 
-function hostMap(job) {
-  return el('div.map', job.hosts.map((host) => el(`a.${colorOf(host.state)}`,
-    { title: `${host.name}: ${host.state}`, tabindex: -1 }, linkTo({ job: job.id, host: host.name }))));
+function hostMap(job, nodes) {
+  return el('div.map', nodes.map((host) => el(`a.${colorOf(host.state)}`,
+    { title: `${host.name}: ${host.state}`, tabindex: -1 }, linkTo({ job, host: host.name }))));
 }
 
 function hostNavigation({ job, state }, counts, page, total) {
@@ -294,9 +353,9 @@ function hostNavigation({ job, state }, counts, page, total) {
   return el('nav',
     stateFilter({ job, state }, counts),
     el('span.pages',
-      page > 1 && el('a', linkTo({ job, state, page: page - 1 }), 'previous'),
+      page > 1 && el('a', linkTo({ job, state, page: page - 1 }), focusKey('previous', 'next'), 'previous'),
       el('span.faint', `page ${page} of ${pages}`),
-      page < pages && el('a', linkTo({ job, state, page: page + 1 }), 'next')));
+      page < pages && el('a', linkTo({ job, state, page: page + 1 }), focusKey('next', 'previous'), 'next')));
 }
 
 function hostTable(place, hosts, runs, now) {
@@ -310,7 +369,7 @@ function hostTable(place, hosts, runs, now) {
     const toggle = linkTo({ ...place, host: !isOpen && host.name, steps: undefined });
     return el('tbody', { 'data-host': host.name },
       el('tr',
-        el('td.short', el('a', toggle, { 'aria-expanded': isOpen }, host.name)),
+        el('td.short', el('a', toggle, focusKey(`host ${host.name}`), { 'aria-expanded': isOpen }, host.name)),
         el('td.short', badge(host.state)),
         el('td.short.detail', durationOf(host, now)),
         el('td.wide', timeline(host, steps[i], axis)),
@@ -363,7 +422,8 @@ function stepTable(place, host, { steps, step: reached }, now) {
   const finished = rows.filter((_, i) => i + 1 < reached && isUneventful(steps[i]));
   const pending = rows.filter((_, i) => i + 1 > reached && !steps[i].label);
   const fold = ({ length }, adjective) => el('tr.folded', el('td.line', { colspan: 5 },
-    el('a', linkTo({ ...place, steps: 'all' }), `Show ${length} ${adjective} step${length > 1 ? 's' : ''}`)));
+    el('a', linkTo({ ...place, steps: 'all' }), focusKey(adjective, `host ${host.name}`),
+      `Show ${length} ${adjective} step${length > 1 ? 's' : ''}`)));
   return el('table.steps', rows.map((row) => {
     if (finished.includes(row)) return row === finished[0] && fold(finished, 'finished');
     if (pending.includes(row)) return row === pending[0] && fold(pending, 'remaining');
@@ -386,6 +446,7 @@ function stepRow(step, number, now) {
 async function viewLocks() {
   const { locks, error } = await get('locks').catch((reason) => ({ error: reason }));
   if ([401, 403].includes(error?.status)) return [];
+  if (error?.status === 0) throw error;
   if (error) return [notice('bad', 'Cannot read the maintenance locks', error.message)];
   return locks.length === 0 ? [] : [el('h1', 'Maintenance locks'), el('table',
     headings('Node', 'State', 'Job', 'User', 'Since', 'Pending'), el('tbody', locks.map(lockRow)))];
@@ -395,7 +456,7 @@ function lockRow({ node, state, heartbeat, job, op, actor, since, actions, check
   return el('tr',
     el('td.short', node),
     el('td.short', badge(state), heartbeat && el('div.detail', `heartbeat ${formatTime(heartbeat)}`)),
-    el('td.line.short', el('a', linkTo({ job, host: node }), job), el('div.detail', op)),
+    el('td.line.short', el('a', linkTo({ job, host: node }), focusKey(`lock ${node}`), job), el('div.detail', op)),
     el('td.detail', actor),
     el('td.short.detail', formatTime(since)),
     el('td.line.detail',
@@ -420,52 +481,103 @@ async function viewTolerance() {
 
 // Polling
 
-// follow keeps an element up to date until the signal is aborted. After an error, old content is dimmed.
+// follow keeps an element up to date until the signal is aborted, and dims it whenever it is not. It calls report
+// after each update, with the error if there is one.
 async function follow(element, view, interval, signal, report) {
-  const polling = { interval };
-  while (!signal.aborted) {
-    if (!document.hidden) {
-      const [content, error] = await view(polling).then((nodes) => [nodes], (reason) => [null, reason]);
-      if (signal.aborted) return;
-      if (content) patch(element, el('div', content));
-      element.classList.toggle('stale', !content);
-      report?.(error);
-    }
-    await new Promise((resolve) => setTimeout(resolve, polling.interval));
+  const show = (content, error) => {
+    if (signal.aborted) return;
+    if (content) render(element, content);
+    element.classList.toggle('stale', !content);
+    report?.(error);
+  };
+  while (!signal.aborted && !document.hidden) {
+    let isPending = true;
+    const watchdog = setTimeout(async () => {
+      show(null, new Error('Waiting for the server'));
+      const error = report && await get('healthz', STALE_AFTER).then(() => null, (reason) => reason);
+      if (isPending && error?.status === 0) show(null, error);
+    }, STALE_AFTER);
+    const result = await view().then((nodes) => [nodes], (reason) => [null, reason]);
+    isPending = false;
+    clearTimeout(watchdog);
+    show(...result);
+    await new Promise((resolve) => setTimeout(resolve, interval));
   }
 }
 
+let shown; // the job (if any) that #view shows, and when it was read
+
 function showProblem(error) {
-  const needsToken = [401, 403].includes(error?.status);
-  byId('login').hidden = !needsToken;
-  byId('problem').hidden = !error || (error.status === 401 && !sessionStorage.getItem(TOKEN_KEY));
-  if (error) byId('problem').textContent = error.status ? error.message : `Update failed: ${error.message}`;
+  const isRejected = error?.status === 401;
+  byId('login').hidden = !isRejected && error?.status !== 403;
+  byId('problem').hidden = !error || (isRejected && !sessionStorage.getItem(TOKEN_KEY));
+  if (!error) return;
+  const age = shown ? ` Showing the state of ${formatTime(shown.time)}.` : '';
+  const text = `${isRejected ? 'Invalid token: ' : ''}${error.message}.${age}`;
+  if (byId('problem').textContent !== text) byId('problem').textContent = text; // an alert is read out at each change
+}
+
+// Navigation
+
+// A view is rendered after the browser would restore its position, so the page does that itself.
+history.scrollRestoration = 'manual';
+const scrollPositions = new Map(); // by history entry
+let shownEntry;
+addEventListener('scroll', () => history.state === shownEntry && scrollPositions.set(shownEntry, scrollY));
+
+// afterUpdate scrolls to the top of another job or list, or to where the user left it.
+function afterUpdate(place, error) {
+  const isOtherView = shown?.job !== place.job;
+  if (!error || isOtherView) byId('locks').hidden = Boolean(place.job);
+  if (error && isOtherView) { // the old content is not what the address names
+    byId('view').replaceChildren(el('p', el('a.back', linkTo({}), '← All jobs')));
+    shown = undefined;
+  }
+  showProblem(error);
+  if (error) return;
+
+  if (shownEntry !== history.state) {
+    scrollTo(0, scrollPositions.get(history.state) ?? (isOtherView ? 0 : scrollY));
+    shownEntry = history.state;
+    scrollPositions.set(shownEntry, scrollY);
+  }
+  shown = { job: place.job, time: Date.now() };
 }
 
 let following = new AbortController();
 
 function navigate() {
   const { token, ...place } = Object.fromEntries(new URLSearchParams(location.hash.slice(1)));
-  if (token) {
-    sessionStorage.setItem(TOKEN_KEY, token);
-    history.replaceState(null, '', linkTo(place).href);
-  }
+  if (token) sessionStorage.setItem(TOKEN_KEY, token);
+  history.replaceState(history.state ?? Math.random(), '', token && linkTo(place).href);
   following.abort();
   following = new AbortController();
   document.title = place.job ? `${place.job} - lifecycle` : 'lifecycle';
+
+  const last = {};
   const [view, interval] = place.job ? [viewJob, JOB_INTERVAL] : [viewJobs, LIST_INTERVAL];
-  follow(byId('view'), (polling) => view(place, polling), interval, following.signal, showProblem);
-  byId('locks').hidden = Boolean(place.job);
+  follow(byId('view'), () => view(place, last), interval, following.signal, (error) => afterUpdate(place, error));
   if (!place.job) follow(byId('locks'), viewLocks, LIST_INTERVAL, following.signal);
   follow(byId('tolerance'), viewTolerance, LIST_INTERVAL, following.signal);
 }
 
-byId('login').addEventListener('submit', (event) => {
-  event.preventDefault();
-  sessionStorage.setItem(TOKEN_KEY, byId('token').value.trim());
-  event.target.reset();
+function onSubmit(form, input, use) {
+  byId(form).addEventListener('submit', (event) => {
+    event.preventDefault();
+    const text = byId(input).value.trim();
+    event.target.reset();
+    use(text);
+  });
+}
+
+onSubmit('login', 'token', (token) => {
+  sessionStorage.setItem(TOKEN_KEY, token);
   navigate();
 });
+onSubmit('search', 'name', (job) => { location.hash = linkTo({ job }).href; });
 addEventListener('hashchange', navigate);
-document.addEventListener('visibilitychange', navigate);
+document.addEventListener('visibilitychange', () => { // a hidden page does not poll
+  for (const id of ['view', 'locks', 'tolerance']) byId(id).classList.add('stale');
+  navigate();
+});
 navigate();

@@ -4,7 +4,10 @@ import { chromium } from 'playwright-core';
 // withPage runs a test in headless Chromium. The test fails if the page has an error, breaks its
 // security policy, opens a dialog, asks another origin, or sends anything but GET.
 export async function withPage(origin, test) {
-  const browser = await chromium.launch({ executablePath: process.env.CHROMIUM });
+  const browser = await chromium.launch({
+    executablePath: process.env.CHROMIUM,
+    args: ['--disable-background-networking', '--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1'],
+  });
   try {
     const page = await browser.newPage({
       viewport: { width: 1200, height: 560 }, locale: 'en-GB', timezoneId: 'Asia/Tokyo', // the page must show UTC

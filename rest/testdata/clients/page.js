@@ -28,17 +28,6 @@ await withPage(ORIGIN, async (page) => {
     await page.click('#login button');
   };
 
-  // Record the page's long polling intervals instead of waiting for them.
-  await page.addInitScript(() => {
-    const { setTimeout } = window;
-    window.longDelays = [];
-    window.setTimeout = (callback, delay) => {
-      if (delay > 5000) window.longDelays.push(delay);
-      return setTimeout(callback, Math.min(delay, 2000));
-    };
-  });
-  const takeLongDelays = () => page.evaluate(() => [...new Set(window.longDelays.splice(0))]);
-
   // The page shows nothing without the scope read.
   await play('wipe is refused');
   await play('master boots');
@@ -60,12 +49,13 @@ await withPage(ORIGIN, async (page) => {
   await see('.axis', /^08:..:.. UTC/);
   await see(`${row('ncn-w005')} .badge`, 'waiting');
   await shoot('running');
-  assert.deepEqual(await takeLongDelays(), [], 'a running job is polled often');
+  assert.doesNotMatch(await page.innerText('#view'), /Not starting more nodes/, 'taking turns is no problem');
 
   // Nothing is shown as running in a job whose process has died.
   await page.route(/\/jobs\b/, async (route) => {
     const text = await (await route.fetch()).text();
-    await route.fulfill({ body: text.replace('"activity":"running"', '"activity":"interrupted"') });
+    const body = text.replaceAll('"displayState":"running"', '"displayState":"interrupted"');
+    await route.fulfill({ body: body.replaceAll('"running":', '"interrupted":') });
   });
   await page.click('.brand');
   await see('.jobs .detail', '1 interrupted');
@@ -78,10 +68,8 @@ await withPage(ORIGIN, async (page) => {
   await page.evaluate(() => getSelection().selectAllChildren(document.querySelector('h1 small')));
 
   // The upgrade fails.
-  await takeLongDelays();
   await play('upgrade ends');
   await see('h1 .badge', 'failed');
-  assert.deepEqual(await takeLongDelays(), [30_000], 'a halted job is polled rarely');
   assert.doesNotMatch(await page.innerText('#view'), /\(\w+\.\w+Error/, 'no Go type is shown');
   const id = await page.innerText('h1 small');
   assert.equal(await page.evaluate(() => getSelection().toString()), id, 'an update keeps the selection');
@@ -172,5 +160,5 @@ await withPage(ORIGIN, async (page) => {
   // Old content is marked while the server is unreachable.
   await page.context().setOffline(true);
   await see('#view.stale', '998 done');
-  await see('#problem', 'Update failed');
+  await see('#problem', 'Cannot reach the server');
 });
