@@ -81,6 +81,9 @@ func (s *Service) adviseBriefly(status Status) (all []Advice) {
 			all = append(all, Advice{Remedy: RemedyDetail, Host: h.Name})
 		}
 	}
+	if mayHaveFailedSoak := status.Halted != "" && status.Policy.Waves.Soak > 0; mayHaveFailedSoak && all == nil {
+		all = append(all, Advice{Remedy: RemedyDetail, Job: status.ID}) // only the hosts can tell
+	}
 	all = append(all, adviseOptions(status)...)
 	all = append(all, s.adviseHowToContinue(status)...)
 

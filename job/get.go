@@ -253,7 +253,7 @@ func (h *HostStatus) setStepsAndFailedStep(steps []journal.StepStatus) {
 	}
 }
 
-// fillWaitReasonAndHandover sets WaitReason, NeedsHandover, the estimate and the blockers of the hosts.
+// fillWaitReasonAndHandover sets WaitReason, NeedsHandover, the estimate and the blockers.
 func (s *Service) fillWaitReasonAndHandover(ctx context.Context, status *Status) error {
 	j, err := scheduler.Load(ctx, s.journal, status.ID)
 	if err != nil {

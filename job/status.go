@@ -29,8 +29,8 @@ type Status struct {
 
 	// MayHaveChanged is false if no attempt of the job has changed a host.
 	MayHaveChanged bool `json:"mayHaveChanged,omitempty"`
-	// Activity is State in more detail. An open job is "canceling", "paused", [ActivityInterrupted],
-	// "running" while a process is working on a host, and otherwise "waiting".
+	// Activity is State in more detail. An open job is "canceling", "paused",
+	// [ActivityInterrupted], "running" while a process works on a host, and otherwise "waiting".
 	Activity string `json:"activity,omitempty"`
 	// DisplayState is Activity, or "skipped" if the job is done and no node needed work.
 	DisplayState string `json:"displayState,omitempty"`

@@ -180,6 +180,9 @@ func (a *app) printJob(s job.Status, host string) {
 	out.printf("Started %s by %s; updated %s", formatTime(s.Began), cmp.Or(s.Actor, "-"), formatTime(s.Updated))
 	out.printField("Owner", describeOwner(s))
 	printWhyJobStopped(out, s)
+	if s.TakingTurns {
+		out.printField("Taking turns", s.WaitReason)
+	}
 	if s.TimeLeft > 0 {
 		out.printField("Time left", "about "+formatDuration(time.Duration(s.TimeLeft)))
 	}

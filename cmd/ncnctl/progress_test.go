@@ -183,7 +183,8 @@ func TestTakingTurnsIsNotLogged(t *testing.T) {
 				shown, _ := o.expect(exitOK, "show "+id)
 				_, watched := o.expect(exitOK, "show --watch "+id)
 
-				require.Contains(o.t, shown, "Not starting")
+				require.Contains(o.t, shown, "Taking turns: ")
+				require.NotContains(o.t, shown, "Not starting")
 				require.NotContains(o.t, watched, "not starting")
 			})
 		})

@@ -185,6 +185,9 @@ func (want jobView) checkREST(t *testing.T, server http.Handler, id string) {
 	progress := getReply[rest.JobProgress](t, server, "/jobs/"+id)
 	want.checkStatus(t, progress.Job)
 	assert.Equal(t, progress.Job.NotableWait(), progress.NotableWait)
+	if want.halted != "" {
+		assert.Contains(t, progress.Next, "ncnctl show "+id, "that command has the remedy")
+	}
 
 	summary := getReply[rest.JobSummaries](t, server, "/jobs").Jobs[0]
 	assert.Equal(t, want.state, summary.DisplayState)
@@ -274,10 +277,13 @@ func getReply[T any](t *testing.T, server http.Handler, path string) (body T) {
 func TestOldFailedJobIsNotContinuedAfterItsNodesWereRebooted(t *testing.T) {
 	tests := map[string]struct {
 		before, after string
+		failsAt       string // a step of the later command, on worker2
 		wantContinue  bool
 	}{
 		"all nodes were rebooted":    {after: "reboot worker1 worker2"},
-		"one node is left":           {after: "reboot worker1", wantContinue: true},
+		"one node is left":           {after: "reboot worker2", wantContinue: true},
+		"a reboot has failed":        {after: "reboot worker1 worker2", failsAt: "power-on", wantContinue: true},
+		"the nodes are off":          {after: "power off worker1 worker2 --force test", wantContinue: true},
 		"the nodes were not changed": {after: "maintain worker1 worker2 --action look", wantContinue: true},
 		"the reboots came first":     {before: "reboot worker1 worker2", after: "backup worker1", wantContinue: true},
 	}
@@ -293,13 +299,19 @@ func TestOldFailedJobIsNotContinuedAfterItsNodesWereRebooted(t *testing.T) {
 				id := o.newestJob().ID
 				time.Sleep(time.Hour)
 
-				o.expectConfirmed(exitOK, tt.after)
+				if tt.failsAt != "" {
+					o.failJobAt("worker2", tt.failsAt, tt.after)
+				} else {
+					o.expectConfirmed(exitOK, tt.after)
+				}
 
 				shown, _ := o.expect(exitOK, "show "+id)
 				next := getReply[rest.JobProgress](o.t, o.newReadOnlyAPI(o.newServer()), "/jobs/"+id).Next
 				assert.Equal(o.t, tt.wantContinue, strings.Contains(shown, "continue "+id), shown)
 				assert.Equal(o.t, tt.wantContinue, strings.Contains(strings.Join(next, "\n"), "continue "+id), next)
-				assert.Equal(o.t, "ncnctl show "+id, next[0], "the node's name now selects another job")
+				if strings.Contains(tt.after, "worker1") {
+					assert.Equal(o.t, "ncnctl show "+id, next[0], "the node's name now selects another job")
+				}
 			})
 		})
 	}

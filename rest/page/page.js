@@ -315,9 +315,11 @@ function jobNotices({ job, notableWait, hints = [], losses = {}, next = [], alte
     ...alternatives.map((command, i) => [el('b', i + next.length === 0 ? 'Optional' : 'Or'), el('code', command)]),
   ];
   return [
-    hasNoOwner(job) && notice('warn', 'No process is running the job', `the last owner was ${job.lastOwner ?? 'not recorded'}`),
+    hasNoOwner(job) && notice('warn', 'No process is running the job',
+      `the last owner was ${job.lastOwner ?? 'not recorded'}`),
     job.state === 'open' && notice('warn', 'Paused', job.paused),
     notice('warn', 'Not starting more nodes', notableWait),
+    job.takingTurns && el('p.faint', `Taking turns: ${job.waitReason}`),
     notice('warn', 'Suggested limit', job.suggestedLimit && `maxUnavailable ${job.suggestedLimit}`),
     notice('warn', 'Canceled', job.canceled),
     job.state !== 'done' && notice(job.state === 'deferred' ? 'warn' : 'bad', 'Result', describeResult(job)),

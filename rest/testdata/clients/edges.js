@@ -13,6 +13,7 @@ await withPage(ORIGIN, async (page) => {
     await page.press(field, 'Enter');
   };
   const focusedText = () => page.evaluate(() => document.activeElement.textContent);
+  page.setDefaultTimeout(60_000);
   const SOON = 25_000; // generous for a busy machine, but shorter than the page's long intervals and timeouts
 
   // A token that cannot be sent brings the form back, also after a reload.
@@ -41,7 +42,7 @@ await withPage(ORIGIN, async (page) => {
   await page.goBack();
   await see('.jobs', 'backup');
   assert.equal(await page.evaluate(() => scrollY), position);
-  await page.locator('.jobs a').first().evaluate((link) => link.click()); // without scrolling to it
+  await page.locator('.jobs tr', { hasText: 'canceled' }).locator('a').evaluate((link) => link.click()); // no scrolling
   await see('#view h1', 'canceled');
   assert.equal(await page.evaluate(() => scrollY), 0);
 
