@@ -45,7 +45,7 @@ type Remedy string
 // The remedies.
 const (
 	RemedyCheck        Remedy = "check"         // check what Reason says
-	RemedyDetail       Remedy = "detail"        // [WithSteps] has more advice for the host
+	RemedyDetail       Remedy = "detail"        // [WithSteps] has more advice for the host or job
 	RemedySetOption    Remedy = "set-option"    // the host's message says when to set Options
 	RemedyReadRun      Remedy = "read-run"      // read the records of Run
 	RemedyContinue     Remedy = "continue"      // call [Service.Continue], and run the job
@@ -82,7 +82,7 @@ func (s *Service) adviseBriefly(status Status) (all []Advice) {
 		}
 	}
 	if mayHaveFailedSoak := status.Halted != "" && status.Policy.Waves.Soak > 0; mayHaveFailedSoak && all == nil {
-		all = append(all, Advice{Remedy: RemedyDetail, Job: status.ID}) // only the hosts can tell
+		all = append(all, Advice{Remedy: RemedyDetail}) // only the hosts can tell
 	}
 	all = append(all, adviseOptions(status)...)
 	all = append(all, s.adviseHowToContinue(status)...)

@@ -22,7 +22,7 @@ func (s *Service) withoutOutdatedAdvice(ctx context.Context, status Status) Stat
 			continue
 		}
 		if id, _ := s.findJobOfHost(ctx, a.Host); id != status.ID { // the name selects another job
-			status.Advice[i].Job, status.Advice[i].Host = status.ID, ""
+			status.Advice[i].Host = ""
 		}
 	}
 	status.Advice = slices.CompactFunc(status.Advice, func(a, b Advice) bool {
