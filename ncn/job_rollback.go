@@ -115,18 +115,29 @@ func (b batch) checkImageNotRejected(ctx context.Context) error {
 	return nil
 }
 
-// listLaterJobs returns the jobs that began after this one, without listing all earlier ones.
+// listLaterJobs returns the other jobs that began no earlier than this one. It avoids listing the
+// whole journal.
 func (b batch) listLaterJobs(ctx context.Context) ([]journal.RunSummary, error) {
+	isOwn := func(s journal.RunSummary) bool { return s.Run == b.job }
 	for limit := 4; ; limit *= 4 {
 		newestFirst, err := b.site.Journal.Find(ctx, journal.Query{Kind: journal.JobKindPrefix, Limit: limit})
 		if err != nil {
 			return nil, err
 		}
-		if own := slices.IndexFunc(newestFirst, func(s journal.RunSummary) bool { return s.Run == b.job }); own >= 0 {
-			return newestFirst[:own], nil
-		}
-		if len(newestFirst) < limit { // a preview's job is not in the journal
+
+		isComplete := len(newestFirst) < limit
+		own := slices.IndexFunc(newestFirst, isOwn)
+		if own < 0 && isComplete { // a preview's job is not in the journal
 			return nil, nil
+		}
+		if own < 0 {
+			continue
+		}
+
+		began := newestFirst[own].Began
+		isEarlier := func(s journal.RunSummary) bool { return s.Began.Before(began) }
+		if isComplete || slices.ContainsFunc(newestFirst, isEarlier) {
+			return slices.DeleteFunc(slices.DeleteFunc(newestFirst, isEarlier), isOwn), nil
 		}
 	}
 }

@@ -71,6 +71,7 @@ func TestEndedRunsOfOtherHostsAreNotRead(t *testing.T) {
 					cluster.Compute().CreateGroup("failed")
 					cluster.Compute().CreateBOSTemplate("new", "all")
 					require.NoError(t, scaletest.AddEndedRuns(t.Context(), cluster.Journal(), endedRuns))
+					time.Sleep(time.Minute) // in simulated time, so that those runs are older than the new ones
 
 					j := &countedJournal{Journal: cluster.Journal()}
 					site := cluster.Site()
