@@ -39,9 +39,10 @@ type Status struct {
 	// node is taking longer than usual. [Service.Get] sets both only with a [Detail].
 	TimeLeft lifecycle.Duration `json:"timeLeft,omitempty"`
 	Overdue  bool               `json:"overdue,omitempty"`
-	// SupersededBy is set if the job has ended, and every host that it did not finish has since
-	// been restarted and returned to service. It is the ID of a job that did so. Advice then does
-	// not suggest continuing. [Service.Get] sets the field only with a [Detail].
+	// SupersededBy is the ID of a later job that has done this job's remaining work. It is set if
+	// this job has ended, and jobs with the same settings have since restarted all its unfinished
+	// hosts and returned them to service. Advice then does not suggest continuing. [Service.Get]
+	// sets the field only with a [Detail].
 	SupersededBy string `json:"supersededBy,omitempty"`
 	// Image is what the job installs or boots; see [Definition].Image. [Service.Get] sets the field
 	// only with a [Detail], and [Service.List] never does.

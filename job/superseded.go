@@ -1,8 +1,10 @@
 package job
 
 import (
+	"bytes"
 	"cmp"
 	"context"
+	"encoding/json"
 	"slices"
 
 	"github.com/ncnkit/lifecycle"
@@ -18,7 +20,7 @@ func (s *Service) withoutOutdatedAdvice(ctx context.Context, status Status) Stat
 	}
 
 	for i, a := range status.Advice {
-		if a.Remedy != RemedyDetail || a.Job != "" {
+		if a.Remedy != RemedyDetail || a.Job != "" || a.Host == "" {
 			continue
 		}
 		if id, _ := s.findJobOfHost(ctx, a.Host); id != status.ID { // the name selects another job
@@ -44,6 +46,7 @@ func (s *Service) withoutOutdatedAdvice(ctx context.Context, status Status) Stat
 
 // findSupersedingJob returns the value of [Status].SupersededBy.
 func (s *Service) findSupersedingJob(ctx context.Context, status Status) (id string) {
+	isChecked := map[string]bool{}
 	for _, h := range status.Hosts {
 		if h.State == HostDone || h.State == HostSkipped {
 			continue
@@ -51,8 +54,34 @@ func (s *Service) findSupersedingJob(ctx context.Context, status Status) (id str
 		if id = s.findLaterRestart(ctx, status, h.Name); id == "" {
 			return ""
 		}
+		if isChecked[id] {
+			continue
+		}
+		if later, err := s.getStatus(ctx, id); err != nil || !later.includesWorkOf(status) {
+			return ""
+		}
+		isChecked[id] = true
 	}
 	return id
+}
+
+// includesWorkOf reports whether the job's request has every setting of the earlier request, apart
+// from the hosts and the policy. For example, a plain reboot does not install an earlier update.
+func (s Status) includesWorkOf(earlier Status) bool {
+	var wanted, given map[string]json.RawMessage
+	err := cmp.Or(json.Unmarshal(earlier.Spec, &wanted), json.Unmarshal(s.Spec, &given))
+	if err != nil || s.Kind != earlier.Kind {
+		return false
+	}
+
+	delete(wanted, "hosts")
+	delete(wanted, "policy")
+	for field, value := range wanted {
+		if !bytes.Equal(value, given[field]) {
+			return false
+		}
+	}
+	return true
 }
 
 // findLaterRestart returns a job that has disrupted host and returned it to service after the given
