@@ -35,12 +35,10 @@ func (s *Service) forbidUnsafeRetry(ctx context.Context, req submitRequest, err 
 	if !lifecycle.KindOf(err).Temporary() || !hasJob || ended.State == lifecycle.StateRefused {
 		return err
 	}
-	kind, kindErr := s.findKind(req.kind)
-	if kindErr != nil {
-		return err
-	}
 
-	if s.isRetrySafe(ctx, kind, req, ended) {
+	// Only the kind knows what a retry would repeat.
+	kind, kindErr := s.findKind(req.kind)
+	if kindErr == nil && s.isRetrySafe(ctx, kind, req, ended) {
 		return err
 	}
 	return lifecycle.Incomplete.Errorf("%w", err)

@@ -446,3 +446,12 @@ func TestErrorStaysTemporaryOnlyIfARetryIsSafe(t *testing.T) {
 		})
 	}
 }
+
+func TestRetryOfAnUnknownKindIsNotSafe(t *testing.T) {
+	observer := job.New(journal.NewMemory())
+	ended := &lifecycle.StateError{Run: "first", State: lifecycle.StateFailed, Err: lifecycle.Timeout}
+
+	err := observer.ForbidUnsafeRetry(t.Context(), ended, doomedSpec{Hosts: []string{"a"}})
+
+	require.Equal(t, lifecycle.Incomplete, lifecycle.KindOf(err))
+}
