@@ -153,7 +153,7 @@ func (c *Collector) readGauges() (all []prometheus.Metric) {
 			success := 1
 			if err != nil {
 				c.log.Warn("cannot read a metric", "collector", name, "error", err)
-				gauges, success = nil, 0
+				success = 0 // The gauges stay: one unreachable node must not hide a failed soak.
 			}
 			gauges = append(gauges, newGauge(successDesc, success, name))
 		}()
