@@ -116,16 +116,31 @@ func (s *Site) checkSoaks(ctx context.Context, nodes []string) []soakResult {
 }
 
 // findLastJobThatStopped returns the last job that has restarted or maintained the node, or "".
-func (s *Site) findLastJobThatStopped(ctx context.Context, node string) (id string, err error) {
+func (s *Site) findLastJobThatStopped(ctx context.Context, node string) (string, error) {
 	newestFirst, err := s.Journal.Find(ctx, journal.Query{Target: node})
+	if err != nil {
+		return "", err
+	}
+
+	isBegunDisruption := func(step journal.StepStatus) bool { return step.Disrupts && !step.Time.IsZero() }
 	for _, run := range newestFirst {
 		isUnchanged := run.State == lifecycle.StateRefused || run.State == lifecycle.StateDeferred
-		if opOfKind(run.Kind).has(stopsNode) && !isUnchanged {
-			id, _ = journal.JobOfRun(run.Run, node)
-			break
+		if !opOfKind(run.Kind).has(stopsNode) || isUnchanged {
+			continue
 		}
+		if run.State == lifecycle.StateFailed || run.State == lifecycle.StateCanceled {
+			status, err := journal.ReadStatus(ctx, s.Journal, run.Run)
+			if err != nil {
+				return "", err
+			}
+			if !slices.ContainsFunc(status.Steps, isBegunDisruption) { // for example, its drain has failed
+				continue
+			}
+		}
+		id, _ := journal.JobOfRun(run.Run, node)
+		return id, nil
 	}
-	return id, err
+	return "", nil
 }
 
 // soakingJob is a job, and the finished nodes that it checks before it starts the remaining ones.
