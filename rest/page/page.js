@@ -450,8 +450,20 @@ async function viewLocks() {
   if ([401, 403].includes(error?.status)) return [];
   if (error?.status === 0) throw error;
   if (error) return [notice('bad', 'Cannot read the maintenance locks', error.message)];
+  await markPausedLocks(locks);
   return locks.length === 0 ? [] : [el('h1', 'Maintenance locks'), el('table',
     headings('Node', 'State', 'Job', 'User', 'Since', 'Pending'), el('tbody', locks.map(lockRow)))];
+}
+
+// markPausedLocks shows the state of the job, as ncnctl does. The lock table cannot tell a paused job from one whose
+// process has died.
+async function markPausedLocks(locks) {
+  const interrupted = locks.filter((lock) => lock.state === 'interrupted');
+  if (interrupted.length === 0) return;
+  const { jobs } = await get('jobs?open=true&limit=1000').catch(() => ({ jobs: [] })); // the job list shows the error
+  for (const lock of interrupted) {
+    if (jobs.some((job) => job.id === lock.job && job.displayState === 'paused')) lock.state = 'paused';
+  }
 }
 
 function lockRow({ node, state, heartbeat, job, op, actor, since, actions, checks }) {
