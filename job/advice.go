@@ -81,8 +81,9 @@ func (s *Service) adviseBriefly(status Status) (all []Advice) {
 			all = append(all, Advice{Remedy: RemedyDetail, Host: h.Name})
 		}
 	}
-	if mayHaveFailedSoak := status.Halted != "" && status.Policy.Waves.Soak > 0; mayHaveFailedSoak && all == nil {
-		all = append(all, Advice{Remedy: RemedyDetail}) // only the hosts can tell
+	mayHaveFailedSoak := status.Halted != "" && status.Policy.Waves.Soak > 0
+	if mayHaveFailedSoak && all == nil {
+		all = append(all, Advice{Remedy: RemedyDetail}) // an overview does not contact the hosts
 	}
 	all = append(all, adviseOptions(status)...)
 	all = append(all, s.adviseHowToContinue(status)...)

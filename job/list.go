@@ -28,7 +28,10 @@ func (f Filter) matchesJob(s Status) bool {
 	if f.Kind != "" && s.Kind != f.Kind {
 		return false
 	}
-	if f.Open && s.State != lifecycle.StateOpen || f.State != "" && s.State != f.State {
+	if f.Open && s.State != lifecycle.StateOpen {
+		return false
+	}
+	if f.State != "" && s.State != f.State {
 		return false
 	}
 	return f.Host == "" || slices.ContainsFunc(s.Hosts, func(h HostStatus) bool { return h.Name == f.Host })

@@ -103,7 +103,7 @@ type HostStatus struct {
 	// "interrupted" if its job is, and otherwise "unfinished"; it may be drained or powered off. An
 	// Idle host is "skipped", and a waiting host of an ended job is "not started".
 	DisplayState string `json:"displayState,omitempty"`
-	// JobLevel is true if the host is no node but runs once per job, such as [rollout.BeforeJob].
+	// JobLevel is true for work that runs once per job, such as [rollout.BeforeJob], not on a node.
 	JobLevel bool `json:"jobLevel,omitempty"`
 	// Idle is true if the host is [HostDone] because it needed no work, such as a node that did not
 	// meet the job's condition.
@@ -246,7 +246,8 @@ func (s Status) Nodes() []HostStatus {
 // NotableWait returns WaitReason, unless the hosts are only taking turns or the reason only repeats
 // Paused or Canceled.
 func (s Status) NotableWait() string {
-	if s.TakingTurns || s.Canceled != "" || s.Paused != "" && !s.NeedsHandover {
+	isOnlyPaused := s.Paused != "" && !s.NeedsHandover
+	if s.TakingTurns || s.Canceled != "" || isOnlyPaused {
 		return ""
 	}
 	return s.WaitReason

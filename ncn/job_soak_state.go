@@ -170,7 +170,9 @@ func (s *Site) loadSoakingJob(ctx context.Context, id string) (soakingJob, error
 		return !rollout.IsJobPhase(h.Name) && (isUntried || h.State == job.HostDeferred)
 	}
 	isGivenUp := status.Canceled != "" && j.timerName == "" // a timer's next job takes over
-	if !isNodeJob || !j.checksHealthBetweenWaves() || isGivenUp || !slices.ContainsFunc(status.Hosts, isLeft) {
+	hasSoaks := isNodeJob && j.checksHealthBetweenWaves()
+	mayStartNodes := !isGivenUp && slices.ContainsFunc(status.Hosts, isLeft)
+	if !hasSoaks || !mayStartNodes {
 		return soakingJob{}, nil
 	}
 

@@ -246,7 +246,7 @@ func describeNextBoot(n ncn.NodeState) string {
 func nameSource(source string) string {
 	names := map[string]string{
 		"power": "the BMC", "node": "the node over SSH", "kubernetes": "Kubernetes", "locks": "the lock table",
-		"backups": "the backup store",
+		"backups": "the backup store", "soak": "the result of its soak",
 	}
 	return cmp.Or(names[source], "the "+source)
 }

@@ -41,8 +41,10 @@ func (s Status) Estimate(now time.Time) (e Estimate) {
 		switch {
 		case h.isRunning():
 			spent := now.Sub(h.Started)
-			isLate = isLate || needs > 0 && spent >= needs
-			e.Overdue = e.Overdue || needs > 0 && spent >= 2*needs
+			if needs > 0 {
+				isLate = isLate || spent >= needs
+				e.Overdue = e.Overdue || spent >= 2*needs
+			}
 			queues[q] = slices.Insert(queues[q], 0, max(0, needs-spent))
 		case h.isWaiting():
 			isBlocked = isBlocked || h.Held != ""
@@ -51,8 +53,11 @@ func (s Status) Estimate(now time.Time) (e Estimate) {
 	}
 
 	left := dec.sumQueuesAndSoaks(queues, now).Round(time.Second)
-	e.Overdue = e.Overdue || isLate && left == 0
-	fitsWindow := c.waiting == 0 || s.Policy.MayStartAt(now) && s.Policy.MayStartAt(now.Add(left))
+	if isLate && left == 0 {
+		e.Overdue = true
+	}
+	isWindowOpen := s.Policy.MayStartAt(now) && s.Policy.MayStartAt(now.Add(left))
+	fitsWindow := c.waiting == 0 || isWindowOpen
 	if !isBlocked && fitsWindow {
 		e.Left = left
 	}
