@@ -74,7 +74,7 @@ var scripts = indexScripts([]scriptRow{
 	{"ncn.reboot ncn.poweroff", runsInLab, func(r *scriptRun) {
 		r.err = r.runShutdownScript(r.call, r.args, r.stderr)
 	}},
-	{"ncn.reboot-required", reads | runsInLab, func(r *scriptRun) {
+	{"ncn.reboot-required", reads, func(r *scriptRun) {
 		if r.files["/run/reboot-required"] == nil {
 			r.err = &exitError{1}
 		}
