@@ -2,6 +2,7 @@ package ipmi
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/bougou/go-ipmi/pkg/command/chassis"
@@ -159,11 +160,11 @@ func (s *session) readEFIDiskSelector(ctx context.Context) (selector byte, err e
 		if err == nil && (r.ManufacturerID == types.OEM_SUPERMICRO || r.ManufacturerID == types.OEM_SUPERMICRO_47488) {
 			selector = supermicroEFIDisk
 		}
+		if errors.As(err, new(*types.ResponseError)) { // a refusal, or a malformed reply such as pyghmi's
+			return nil
+		}
 		return err
 	})
-	if _, responded := completionCodeOf(err); responded {
-		return selector, nil
-	}
 	return selector, err
 }
 
