@@ -112,8 +112,6 @@ type loop struct {
 	dev, image, wwn string
 }
 
-const nodeUUID = "4c4c4544-0038-4410-8051-b4c04f4e3233"
-
 func startNode(t *testing.T) *node {
 	t.Helper()
 	requireRoot(t)
@@ -134,7 +132,7 @@ func startNode(t *testing.T) *node {
 	require.NoError(t, os.WriteFile(dir+"/enter", []byte(enterScript), 0o600))
 	n.wrapper = []string{
 		findProgram(t, "unshare", "util-linux"), "--mount", "--propagation", "private", "/bin/sh", dir + "/enter", dir,
-		entry.XName, nodeUUID,
+		entry.XName, n.cluster.Machine(entry.Name).UUID(),
 	}
 	t.Cleanup(func() { // runs after sshd has exited, which releases the node's mounts
 		for _, l := range n.loops {
