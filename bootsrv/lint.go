@@ -284,7 +284,7 @@ func (l *configLinter) addCompilerWarnings(ctx context.Context, file string, n *
 	l.seen[text.digest] = true
 
 	compiler, tempDir, _ := l.s.prepareCompiler(ctx, f, text.data)
-	defer os.RemoveAll(tempDir)
+	defer func() { _ = os.RemoveAll(tempDir) }()
 	linter, ok := compiler.(Linter)
 	if !ok {
 		return

@@ -141,7 +141,7 @@ func (s *Server) compileWithLocalFiles(
 	ctx context.Context, f *cachedFile, config *cachedBody,
 ) (compiled *cachedBody, expires time.Time, err error) {
 	compiler, tempDir, err := s.prepareCompiler(ctx, f, config.data)
-	defer os.RemoveAll(tempDir)
+	defer func() { _ = os.RemoveAll(tempDir) }()
 	if err != nil {
 		return nil, time.Now().Add(revalidateInterval), lifecycle.Precondition.Errorf("%s: %w", f.name, err)
 	}

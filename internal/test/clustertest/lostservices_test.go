@@ -8,8 +8,12 @@ import (
 
 // On Debian 12, the unit belongs to nginx-common, so it is gone only once that package is purged.
 func (p webPool) stopAtRemovedNginx(t *testing.T) {
-	p.runAsRoot(t, p.guests[0], `{ dpkg --listfiles nginx nginx-common; find /etc/nginx /etc/systemd -path '*nginx*'; } |
-		grep '^/.*nginx' | tar --create --file /nginx.tar --no-recursion --ignore-failed-read --files-from -`)
+	p.runAsRoot(
+		t,
+		p.guests[0],
+		`{ dpkg --listfiles nginx nginx-common; find /etc/nginx /etc/systemd -path '*nginx*'; } |
+		grep '^/.*nginx' | tar --create --file /nginx.tar --no-recursion --ignore-failed-read --files-from -`,
+	)
 	p.writeSite(t, "dpkg -r nginx")
 
 	out := p.failAtCheck(t, "services", "maintain --action patch"+allHosts)

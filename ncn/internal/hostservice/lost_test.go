@@ -71,7 +71,12 @@ func TestUnitThatChangesItsState(t *testing.T) {
 		"it is masked, but still loaded":   {"a.service", exited, exited + " UnitFileState=masked", true},
 		"another unit still pulls it in":   {"a.service", exited, exited + " UnitFileState=disabled", false},
 		"its socket now starts it":         {"a.service", exited, ended + disabled + " TriggeredBy=a.socket", false},
-		"cloud-init turns itself off":      {"a.service", exited, "SubState=dead UnitFileState=enabled unwanted", false},
+		"cloud-init turns itself off": {
+			"a.service",
+			exited,
+			"SubState=dead UnitFileState=enabled unwanted",
+			false,
+		},
 		"a former dependency": {
 			"a.service", "SubState=exited UnitFileState=disabled", notStarted + disabled, false,
 		},
