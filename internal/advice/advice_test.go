@@ -57,3 +57,22 @@ func TestOptionHintQuotesTheLossID(t *testing.T) {
 	require.Contains(t, hint, `--accept 'NODE:writes:/a\=$(id)=REASON'`)
 	require.Contains(t, hint, "backups in the site file")
 }
+
+func TestReplacementIsOfferedOnlyWithAllOfItsSettings(t *testing.T) {
+	hosts := []string{"n1"}
+	for want, spec := range map[string]ncn.Spec{
+		"rebuild n1 --docs /root/docs.rpm": {Op: ncn.OpRebuild, Hosts: hosts, Docs: "/root/docs.rpm"},
+		`backup n1 --path 'srv/a\,b'`:      {Op: ncn.OpBackup, Hosts: hosts, Paths: []string{"srv/a,b"}},
+		"":                                 {Op: ncn.OpReboot, Hosts: hosts, BootTimeout: 1},
+	} {
+		text := render(job.Status{ID: "j", Advice: []job.Advice{job.SubmitAdvice(spec, "", "")}})
+
+		if want == "" {
+			require.Empty(t, text.Next)
+			require.Len(t, text.Hints, 1)
+			require.Contains(t, text.Hints[0], "boot timeout")
+			continue
+		}
+		require.Equal(t, advice.Next(want).Next, text.Next)
+	}
+}
