@@ -56,6 +56,7 @@ func (s *Service) isRetrySafe(ctx context.Context, kind Kind, req submitRequest,
 
 	status, statusErr := s.getStatus(ctx, ended.Run)
 	erases := kind.erases(req.spec)
+	mayHaveFailedHost := isInterrupted || statusErr != nil || status.hasFailedHost()
 	switch {
 	case slices.ContainsFunc(status.Hosts, HostStatus.needsAttention):
 		return false
@@ -63,7 +64,7 @@ func (s *Service) isRetrySafe(ctx context.Context, kind Kind, req submitRequest,
 		return statusErr == nil && !status.MayHaveChanged
 	case req.id != "":
 		return !slices.ContainsFunc(status.Hosts, func(h HostStatus) bool { return s.isStuck(ctx, kind, h) })
-	case kind.restartsFailedHosts && (isInterrupted || statusErr != nil || status.hasFailedHost()):
+	case kind.restartsFailedHosts && mayHaveFailedHost:
 		return false // a new job would take more hosts out of service
 	case statusErr != nil:
 		// A retry joins an open job. Otherwise it starts a job that may repeat a disruption.

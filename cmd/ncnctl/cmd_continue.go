@@ -133,14 +133,16 @@ func (c *continueCmd) waitOrConfirm(ctx context.Context, a *app, jobs *job.Servi
 	spec, err := job.SpecOf[ncn.Spec](s)
 	erases := err == nil && spec.Op.Erases()
 	hasFullID := s.ID == c.Job // a node name or a prefix may select a job that is weeks old
-	if s.State != lifecycle.StateOpen && (erases || !hasFullID) {
+	mayBeAMistake := erases || !hasFullID
+	if s.State != lifecycle.StateOpen && mayBeAMistake {
 		a.printReopening(ctx, s, nil)
 		return a.askConfirmation(ctx, c.confirmFlag, a.describeReopening(s), jobNodeNames(s))
 	}
 
 	// There is no prompt, but a --confirm must name the job's nodes, or those in the arguments.
 	named, _ := lifecycle.ExpandHosts(c.prependHost(host)...)
-	if len(c.Confirm) > 0 && (len(named) == 0 || !a.isConfirmation(c.Confirm, named)) {
+	confirmsArguments := len(named) > 0 && a.isConfirmation(c.Confirm, named)
+	if len(c.Confirm) > 0 && !confirmsArguments {
 		if err := a.askConfirmation(ctx, c.confirmFlag, "", jobNodeNames(s)); err != nil {
 			return err
 		}
