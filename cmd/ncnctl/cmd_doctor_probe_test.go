@@ -18,7 +18,7 @@ func (o operator) denyPods() {
 }
 
 func TestDoctorPrintsTheGuidesCommandsThatEnableTheProbe(t *testing.T) {
-	guide, err := os.ReadFile("../../docs/guides/kubernetes-reboots.md")
+	guide, err := os.ReadFile("../../docs/guides/nightly.md")
 	require.NoError(t, err)
 	onPlainCluster(t, fakes.Layout{Kubeadm: true, NoBMC: true, Masters: 3, Workers: 3}, func(o operator) {
 		o.denyPods()

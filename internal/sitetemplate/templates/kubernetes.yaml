@@ -63,7 +63,7 @@ ssh:
 #  - {name: flagged, run: test -e /run/please-reboot}
 
 # Runs on this machine when a job ends or needs manual intervention.
-# docs/guides/kubernetes-reboots.md has a chat message.
+# docs/guides/nightly.md has a chat message.
 #notify: {run: 'logger -t ncnctl "$CLUSTER: $EVENT: $OPERATION $STATE: $MESSAGE"'}
 
 # ncnctl unattended writes its metrics here, for the textfile collector of the node exporter.

@@ -34,7 +34,7 @@ func startMasters(t *testing.T) *cluster {
 	for _, manifest := range []string{"../../../kube/kubeclient/clusterrole.yaml", "testdata/binding.yaml"} {
 		c.runOnce(t, n1, "sudo kubectl --kubeconfig "+adminConf+" apply -f -", readFile(t, manifest))
 	}
-	recipe := readRebootGuideFrom(t, "kubectl -n kube-system get configmap kubeadm-config")
+	recipe := readNightlyGuideFrom(t, "kubectl -n kube-system get configmap kubeadm-config")
 	c.writeFile(t, "kubeconfig", c.runOnce(t, n1, "sudo env KUBECONFIG="+adminConf+" sh -e", recipe+"cat ncnctl.conf"))
 	return c
 }

@@ -20,7 +20,7 @@ func rebootWithCanary(f *rig.Fixture) error {
 	return f.RebootWith(policy, "host1", "host2")
 }
 
-// The cases are the rows for standalone hosts in docs/guides/rollouts.md.
+// The cases cover the table in docs/guides/rollouts.md for standalone hosts.
 func TestWhatAStandaloneCanaryCatches(t *testing.T) {
 	set := func(name string, unit fakes.Unit) func(*fakes.Machine) {
 		return func(m *fakes.Machine) { m.SetUnit(name, unit) }
