@@ -124,7 +124,7 @@ func (o operator) repair(node string) {
 	}
 }
 
-// withPendingActions adds a lock's pending actions to a repair, as docs/design/locking.md
+// withPendingActions adds a lock's pending actions to a repair, as docs/concepts.md
 // recommends if the original job is lost.
 func withPendingActions(spec ncn.Spec, names []string) ncn.Spec {
 	if spec.Op == ncn.OpUncordon || spec.Op == ncn.OpUnlock {
