@@ -4,10 +4,12 @@ import (
 	"fmt"
 	"maps"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
 
+	"github.com/alecthomas/kong"
 	"github.com/stretchr/testify/require"
 )
 
@@ -40,36 +42,189 @@ func formatTopics(t *testing.T) string {
 	return page.String()
 }
 
-// formatCommands returns the help of all commands. A group of flags that several commands share is
-// printed once, and linked from the others.
-func formatCommands(t *testing.T) string {
-	var page strings.Builder
-	fmt.Fprintf(&page, "\n## Commands\n\n```text\n%s```\n", readHelp(t, ""))
+// helpEntry is a flag or an argument, and its description.
+type helpEntry struct{ name, syntax, help string }
 
-	firstCommandOf := map[string]string{} // by the text of a group
+func listFlagEntries(command *kong.Node) (entries []helpEntry) {
+	for _, f := range command.Flags {
+		if !f.Hidden {
+			entries = append(entries, helpEntry{f.Name, f.String(), f.Help})
+		}
+	}
+	return entries
+}
+
+func listArgumentEntries(command *kong.Node) (entries []helpEntry) {
+	for _, a := range command.Positional {
+		entries = append(entries, helpEntry{a.Name, a.Summary(), a.Help})
+	}
+	return entries
+}
+
+// sharedGroup has the flags of one help section that mean the same in several commands.
+type sharedGroup struct {
+	title string
+	flags []helpEntry
+}
+
+func listSharedGroups(commands []*kong.Node) (groups []sharedGroup) {
+	var all []helpEntry
+	uses := map[helpEntry]int{}
+	for _, command := range commands {
+		for _, f := range listFlagEntries(command) {
+			if uses[f]++; uses[f] == 2 {
+				all = append(all, f)
+			}
+		}
+	}
+
+	add := func(title, names string) {
+		group := sharedGroup{title: strings.TrimSuffix(title, ":")}
+		for name := range strings.FieldsSeq(names) {
+			if i := slices.IndexFunc(all, func(f helpEntry) bool { return f.name == name }); i >= 0 {
+				group.flags = append(group.flags, all[i])
+			}
+		}
+		if len(group.flags) > 0 {
+			groups = append(groups, group)
+		}
+	}
+	add("Common", commonJobFlags)
+	for _, group := range flagGroups {
+		add(group.title, group.flags)
+	}
+	return groups
+}
+
+// formatLink links to the group, and says which part of it a command with these flags has. It
+// returns "" if the command has none of the group's flags.
+func (g sharedGroup) formatLink(flags []helpEntry) string {
+	var present, absent []string
+	for _, f := range g.flags {
+		if slices.Contains(flags, f) {
+			present = append(present, "`--"+f.name+"`")
+		} else {
+			absent = append(absent, "`--"+f.name+"`")
+		}
+	}
+
+	link := formatHeadingLink(g.title, g.title)
+	switch {
+	case len(present) == 0:
+		return ""
+	case len(absent) == 0:
+		return link
+	case len(absent) < len(present):
+		return link + " (except " + strings.Join(absent, ", ") + ")"
+	default:
+		return link + " (only " + strings.Join(present, ", ") + ")"
+	}
+}
+
+func formatHeadingLink(text, heading string) string {
+	return fmt.Sprintf("[%s](#%s)", text, strings.ToLower(strings.ReplaceAll(heading, " ", "-")))
+}
+
+// formatCommands returns the flags that commands share, and then the rest of each command's help.
+func formatCommands(t *testing.T) string {
+	commands := slices.DeleteFunc(listCommands(t), func(c *kong.Node) bool { return c.Hidden })
+	groups := listSharedGroups(commands)
+
+	var page strings.Builder
+	_, global, _ := strings.Cut(readHelp(t, "version"), "Global flags:\n")
+	fmt.Fprintf(&page, "\n## Shared flags\n\nEvery command has these flags:\n\n```text\n%s```\n", global)
+	for _, group := range groups {
+		fmt.Fprintf(&page, "\n### %s\n\n```text\n%s```\n", group.title, formatEntries(group.flags))
+	}
+
+	var links []string
+	for _, command := range commands {
+		links = append(links, formatHeadingLink(command.Path(), "ncnctl "+command.Path()))
+	}
+	fmt.Fprintf(&page, "\n## Commands\n\n%s\n", strings.Join(links, ",\n"))
+	for _, command := range commands {
+		page.WriteString(formatCommand(t, command, groups))
+	}
+	return page.String()
+}
+
+// formatCommand returns a command's help without its examples, and without what the page explains
+// elsewhere: shared flags, signals, and the arguments that select nodes or a job.
+func formatCommand(t *testing.T, command *kong.Node, groups []sharedGroup) string {
+	firstList := regexp.MustCompile(`\n\n(Arguments|Flags|Global flags):\n`)
+	text := firstList.Split(readHelp(t, command.Path()), 2)[0]
+	text = regexp.MustCompile(`\n\nExamples:\n(\n    .*)+`).ReplaceAllString(text, "")
+	text = strings.NewReplacer(stopHelp, "", pauseHelp, "", "Usage: ", "", " [flags]", "").Replace(text) + "\n"
+
+	arguments := slices.DeleteFunc(listArgumentEntries(command), func(a helpEntry) bool {
+		return strings.HasPrefix(a.help, "Nodes, or ranges such as") || a.syntax == "[<job>]"
+	})
+	if len(arguments) > 0 {
+		text += "\nArguments:\n" + formatEntries(arguments)
+	}
+
+	flags := listFlagEntries(command)
+	var links []string
+	for _, group := range groups {
+		if link := group.formatLink(flags); link != "" {
+			links = append(links, link)
+		}
+		flags = slices.DeleteFunc(flags, func(f helpEntry) bool { return slices.Contains(group.flags, f) })
+	}
+	if len(flags) > 0 {
+		text += "\nFlags:\n" + formatEntries(flags)
+	}
+
+	section := fmt.Sprintf("\n### ncnctl %s\n\n```text\n%s```\n", command.Path(), text)
+	if len(links) > 0 {
+		section += "\nShared flags: " + strings.Join(links, ",\n") + ".\n"
+	}
+	return section
+}
+
+// formatEntries returns two columns that are wrapped like the help.
+func formatEntries(entries []helpEntry) string {
+	const columns = 100
+	width := 0
+	for _, e := range entries {
+		width = max(width, len(e.syntax))
+	}
+
+	var text strings.Builder
+	for _, e := range entries {
+		line := fmt.Sprintf("  %-*s   ", width, e.syntax)
+		indent := strings.Repeat(" ", len(line))
+		for word := range strings.FieldsSeq(e.help) {
+			if len(line)+len(word) >= columns {
+				text.WriteString(line + "\n")
+				line = indent
+			}
+			line += " " + word
+		}
+		text.WriteString(line + "\n")
+	}
+	return text.String()
+}
+
+func TestCLIReferenceHasEveryFlagOfTheHelp(t *testing.T) {
+	page := formatCommands(t)
+	shared, _, _ := strings.Cut(page, "\n## Commands\n")
+
 	for _, command := range listCommands(t) {
 		if command.Hidden {
 			continue
 		}
-		name := "ncnctl " + command.Path()
-		help, _, _ := strings.Cut(readHelp(t, command.Path()), "\n\nGlobal flags:")
-		var sections, links []string
-		for section := range strings.SplitSeq(help, "\n\n") {
-			title, _, isGroup := strings.Cut(section, ":\n  --")
-			if first, isRepeated := firstCommandOf[section]; isGroup && isRepeated {
-				links = append(links, fmt.Sprintf("[%s](#%s)", title, strings.ReplaceAll(first, " ", "-")))
-				continue
-			}
-			firstCommandOf[section] = name
-			sections = append(sections, section)
-		}
+		_, section, hasSection := strings.Cut(page, "\n### ncnctl "+command.Path()+"\n")
+		require.True(t, hasSection, command.Path())
+		section, _, _ = strings.Cut(section, "\n### ")
 
-		fmt.Fprintf(&page, "\n### %s\n\n```text\n%s\n```\n", name, strings.Join(sections, "\n\n"))
-		if len(links) > 0 {
-			fmt.Fprintf(&page, "\nThis command also has these groups of flags: %s.\n", strings.Join(links, ", "))
+		_, flagsByTitle := parseFlagSections(readHelp(t, command.Path()))
+		for _, names := range flagsByTitle {
+			for _, name := range names {
+				require.Regexp(t, `(?m)^ +(-\w, )?--`+name+`[= ]`, shared+section, command.Path())
+			}
 		}
 	}
-	return page.String()
 }
 
 func TestHelpExplainsEveryExitCode(t *testing.T) {
