@@ -157,11 +157,8 @@ func formatCommand(t *testing.T, command *kong.Node, groups []sharedGroup) strin
 	text = strings.NewReplacer(stopHelp, "", pauseHelp, "", "Usage: ", "", " [flags]", "").Replace(text) + "\n"
 
 	arguments := slices.DeleteFunc(listArgumentEntries(command), func(a helpEntry) bool {
-		return strings.HasPrefix(a.help, "Nodes, or ranges such as") || a.syntax == "[<job>]"
+		return a.syntax == "[<node> ...]" || a.syntax == "[<job>]"
 	})
-	if len(arguments) > 0 {
-		text += "\nArguments:\n" + formatEntries(arguments)
-	}
 
 	flags := listFlagEntries(command)
 	var links []string
@@ -171,8 +168,8 @@ func formatCommand(t *testing.T, command *kong.Node, groups []sharedGroup) strin
 		}
 		flags = slices.DeleteFunc(flags, func(f helpEntry) bool { return slices.Contains(group.flags, f) })
 	}
-	if len(flags) > 0 {
-		text += "\nFlags:\n" + formatEntries(flags)
+	if own := slices.Concat(arguments, flags); len(own) > 0 {
+		text += "\n" + formatEntries(own)
 	}
 
 	section := fmt.Sprintf("\n### ncnctl %s\n\n```text\n%s```\n", command.Path(), text)
