@@ -20,6 +20,7 @@ import (
 //     uncordoned, etcd runs on every master, Ceph is healthy, and Slurm can use every compute node.
 //   - Every node is disarmed: it has no pending installation or wipe, and no boot override except
 //     to its disk.
+//   - No pod is still lent to its Deployment; see [kube.Pod.IsLent].
 //   - No job or run is open.
 //
 // These are not invariants, because a job that fails may leave its node cordoned on purpose. Call
@@ -53,6 +54,9 @@ func (c *Cluster) listUnfinishedWork() (problems []string) {
 	}
 	for _, name := range c.compute.UnavailableNodes() {
 		problems = append(problems, "the compute node "+name+" is down or drained")
+	}
+	for _, pod := range c.kube.LentPods() {
+		problems = append(problems, fmt.Sprintf("the pod %s on %s is lent to its Deployment", pod.Ref(), pod.Node))
 	}
 	return slices.Concat(problems, c.describeLocks(), c.describeOpenJobs())
 }

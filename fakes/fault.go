@@ -137,7 +137,8 @@ func (f fault) concernsEffect() bool { return f.loseReply || f.ignore || f.late 
 
 func isKubeDryRun(call Call) bool {
 	writes := []Op{KubeCreateNode, KubePatchNode, KubeDeleteNode, KubeCreatePod, KubeDeletePod}
-	return !call.Writes && slices.Contains(writes, call.Op)
+	updatesPod := call.Op == KubeUpdateObject && call.Name == "pods"
+	return !call.Writes && (updatesPod || slices.Contains(writes, call.Op))
 }
 
 func (f fault) waitForDelay(ctx context.Context, call Call) error {

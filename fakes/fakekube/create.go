@@ -44,14 +44,15 @@ func (h *Handler) handleCreate(w http.ResponseWriter, req *request) error {
 
 // handleUpdate replaces an object, and responds with the manifest.
 func (h *Handler) handleUpdate(w http.ResponseWriter, req *request) error {
-	if req.name == "" || req.isDryRun() {
+	if req.name == "" {
 		return methodNotSupportedError(req)
 	}
 	if _, err := checkContentType(req, mediaJSON); err != nil {
 		return err
 	}
 
-	if err := h.store.UpdateObject(req.http.Context(), req.objectQuery(), req.body); err != nil {
+	err := h.storeFor(req.isDryRun()).UpdateObject(req.http.Context(), req.objectQuery(), req.body)
+	if err != nil {
 		return err
 	}
 	respondRawJSON(w, http.StatusOK, req.body)

@@ -134,7 +134,7 @@ func supportedVerbs(r kubemodel.APIResource) metav1.Verbs {
 	case r.Group == "" && r.Resource == "nodes":
 		return metav1.Verbs{"create", "delete", "get", "list", "patch", "update", "watch"}
 	case r.Group == "" && r.Resource == "pods":
-		return metav1.Verbs{"create", "delete", "get", "list", "watch"}
+		return metav1.Verbs{"create", "delete", "get", "list", "update", "watch"}
 	}
 	return metav1.Verbs{"get", "list", "watch"}
 }

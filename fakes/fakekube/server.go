@@ -190,7 +190,7 @@ func (h *Handler) serveResource(w http.ResponseWriter, req *request) error {
 		return h.handleNodeCreate(w, req)
 	case req.verb == "create" && slices.Contains(supportedVerbs(req.kind), req.verb):
 		return h.handleCreate(w, req)
-	case req.verb == "update" && req.kind.Writable():
+	case req.verb == "update" && slices.Contains(supportedVerbs(req.kind), req.verb):
 		return h.handleUpdate(w, req)
 	case req.verb == "delete" && slices.Contains(supportedVerbs(req.kind), req.verb):
 		return h.handleDelete(w, req)

@@ -8,8 +8,13 @@
 // StatefulSets and DaemonSets replace their pods, and a scheduler assigns them to nodes. Pods are
 // ready after 10 s, and terminate within 2 s. PodDisruptionBudgets are updated on every change.
 //
-// Clients can create pods. Nodes have no preloaded images, so a pod with imagePullPolicy Never gets
-// its sandbox after 2 s, and then waits with the reason ErrImageNeverPull.
+// A Deployment has one ReplicaSet, which counts only the pods that it controls. It replaces a pod
+// that gets another controller, as in a drain with [kube.Policy].StartFirst, and deletes surplus
+// pods, unready ones first.
+//
+// Clients can create and update pods. Nodes have no preloaded images, so a pod with
+// imagePullPolicy Never gets its sandbox after 2 s, and then waits with the reason
+// ErrImageNeverPull.
 //
 // # What is not simulated
 //
@@ -17,8 +22,8 @@
 // no taints, except the cordon taint if their Workload says so. DaemonSets have a pod on every
 // node. Controllers react at once. Kubelets write no heartbeats, so resource versions change only
 // with relevant updates. Objects other than nodes, pods and PodDisruptionBudgets never change by
-// themselves, except the leader records of Postgres clusters. The checks do not know a drain's
-// policy: use [Admin.AllowBudgetOverride].
+// themselves, except the status of ReplicaSets and the leader records of Postgres clusters. The
+// checks do not know a drain's policy: use [Admin.AllowBudgetOverride].
 package memkube
 
 import (
@@ -41,6 +46,9 @@ type Admin interface {
 
 	// AddWorkload adds a workload with its pods, which have been running and ready for an hour.
 	AddWorkload(w Workload)
+
+	// ScaleDeployment sets the replicas of a Deployment that AddWorkload has added.
+	ScaleDeployment(namespace, name string, replicas int)
 
 	// AddBudget adds a PodDisruptionBudget. Its status is computed from the pods.
 	AddBudget(b kube.PodDisruptionBudget)
@@ -142,6 +150,19 @@ type Workload struct {
 	ToleratesCordon bool             // the pods tolerate the cordon taint; always true for a DaemonSet
 	AntiAffinity    bool             // no two of the pods may share a node
 	Pinned          bool             // pods run only on the nodes in On, one each, as with local volumes
+
+	Claims     []string      // names of the pods' PersistentVolumeClaims; no volumes are attached
+	StartTime  time.Duration // how long a scheduled pod takes to become ready; 0 means 10 s
+	NeverReady bool          // pods that start after AddWorkload run, but never become ready
+
+	// These fields apply to a Deployment. Rollouts are not simulated.
+	Recreate       bool          // the strategy is Recreate instead of RollingUpdate
+	MaxSurge       string        // a number or a percentage; "" means 25%
+	MinReady       time.Duration // minReadySeconds
+	ReadinessProbe bool          // the pod template has a readiness probe
+	// Quota is the number of pods that a ResourceQuota allows; 0 means no limit. While it keeps the
+	// ReplicaSet from creating a pod, the ReplicaSet has the condition ReplicaFailure.
+	Quota int
 
 	// NodeName is the pod template's spec.nodeName. Such pods bypass the scheduler, so an evicted
 	// pod is replaced on the same node, even if that node is cordoned or tainted.

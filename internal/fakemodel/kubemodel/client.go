@@ -229,6 +229,9 @@ func (c client) Objects(ctx context.Context, q kube.ObjectQuery) ([]kube.Object,
 			text, _ := json.Marshal(map[string]any{"apiVersion": "v1", "kind": "Node", "metadata": meta})
 			o.Object = &kube.Object{Meta: o.Node.Meta, JSON: text}
 		}
+		if o.Pod != nil {
+			o.Object = &kube.Object{Meta: o.Pod.Meta, JSON: podJSON(o.Pod)}
+		}
 		if o.Object != nil {
 			objects = append(objects, *o.Object)
 		}

@@ -66,6 +66,17 @@ func (c *Cluster) ActivePods(node string) (pods []*kube.Pod) {
 	return pods
 }
 
+// LentPods returns the running pods that a Deployment controls in place of its ReplicaSet.
+func (c *Cluster) LentPods() (pods []*kube.Pod) {
+	for _, it := range c.pods.items {
+		p := it.rec.Pod
+		if owner := p.ControlledBy(); owner != nil && owner.Kind == deployment && isActivePod(p) {
+			pods = append(pods, p)
+		}
+	}
+	return pods
+}
+
 // AreAllNodesReady reports whether no node is cordoned, and all nodes except the caller's are
 // ready.
 func (c *Cluster) AreAllNodesReady(callerNode string) bool {

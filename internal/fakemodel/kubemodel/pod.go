@@ -130,11 +130,14 @@ func (c *Cluster) startPod(it *item) {
 		return
 	}
 
-	delay := podStartTime
-	if it.isImageMissing {
-		delay = sandboxTime
+	delay := c.scaleByPace(podStartTime)
+	switch {
+	case it.isImageMissing:
+		delay = c.scaleByPace(sandboxTime)
+	case it.workload != nil:
+		delay = cmp.Or(it.workload.StartTime, delay)
 	}
-	c.scheduleAfter(c.scaleByPace(delay), func() {
+	c.scheduleAfter(delay, func() {
 		if c.isStored(it) && it.started == start && c.podHasRunningKubelet(it) && it.rec.Pod.Deleting.IsZero() {
 			c.runPod(it)
 		}
@@ -145,6 +148,11 @@ func (c *Cluster) markPodReady(it *item) {
 	isEtcd := it.workload != nil && it.workload.Kind == staticPods && it.workload.Name == "etcd"
 	isFailingEtcd := isEtcd && c.machines[it.rec.Pod.Node].State().EtcdIsDown
 	if isFailingEtcd || c.isFailingMirrorPod(it) {
+		return
+	}
+
+	if it.workload != nil && it.workload.NeverReady && !c.instant {
+		c.updatePod(it, func(p *kube.Pod) { p.Phase = kube.Running })
 		return
 	}
 

@@ -59,8 +59,8 @@ type Store struct {
 	isDryRun bool
 }
 
-// DryRun returns a store that checks writes of nodes and pods, and creations of other objects,
-// without applying them, like DryRunnableStorage in k8s.io/apiserver,
+// DryRun returns a store that checks writes of nodes and pods, and creations and updates of other
+// objects, without applying them, like DryRunnableStorage in k8s.io/apiserver,
 // pkg/registry/generic/registry.
 func (s Store) DryRun() Store { return Store{cluster: s.cluster, isDryRun: true} }
 

@@ -43,12 +43,15 @@ func (s Store) CreateObject(ctx context.Context, q kube.ObjectQuery, manifest js
 	})
 }
 
-// UpdateObject replaces an object of a writable resource. An update that changes nothing keeps the
-// version (GuaranteedUpdate in k8s.io/apiserver, pkg/storage/etcd3).
+// UpdateObject replaces a pod, or an object of a writable resource. An update that changes nothing
+// keeps the version (GuaranteedUpdate in k8s.io/apiserver, pkg/storage/etcd3).
 func (s Store) UpdateObject(ctx context.Context, q kube.ObjectQuery, manifest json.RawMessage) error {
 	var head struct{ Metadata objectMetaJSON }
 	if err := json.Unmarshal(manifest, &head); err != nil || head.Metadata.ResourceVersion == "" {
 		return lifecycle.Invalid.Errorf("the manifest has no resourceVersion")
+	}
+	if q.Group == "" && q.Resource == "pods" {
+		return s.replacePod(ctx, q, manifest)
 	}
 
 	return s.writeObject(ctx, OpUpdateObject, q, func(c *Cluster, t *table) error {
@@ -69,8 +72,9 @@ func (s Store) UpdateObject(ctx context.Context, q kube.ObjectQuery, manifest js
 			return lifecycle.Conflict.Errorf("%s %q: the object has been modified", q.Resource, q.Name)
 		}
 
-		if maps.EqualFunc(rec.body, it.rec.body, slices.Equal) && maps.Equal(rec.Object.Labels, old.Labels) &&
-			maps.Equal(rec.Object.Annotations, old.Annotations) {
+		isUnchanged := maps.EqualFunc(rec.body, it.rec.body, slices.Equal) &&
+			maps.Equal(rec.Object.Labels, old.Labels) && maps.Equal(rec.Object.Annotations, old.Annotations)
+		if isUnchanged || s.isDryRun {
 			return nil
 		}
 		c.updateObject(it, func(r *record) {

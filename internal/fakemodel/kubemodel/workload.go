@@ -31,6 +31,8 @@ type workload struct {
 	byNode map[string]*item // only for a workload with one pod on each node
 	dirty  bool
 	placed int // number of used entries of On
+
+	deployment, replicaSet *item // only for a Deployment
 }
 
 func (w *workload) isPerNode() bool { return w.Kind == daemonSet || w.Kind == staticPods }
@@ -83,6 +85,8 @@ func (w *workload) addControllerObjects() {
 		w.Labels = maps.Clone(w.Labels)
 		w.Labels["pod-template-hash"] = hash
 		w.owner = w.addControllerObject("replicasets", "ReplicaSet", w.Name+"-"+hash, parent)
+		w.deployment = w.cluster.findTable("apps", "deployments").findItem(w.Namespace, parent.Name)
+		w.replicaSet = w.cluster.findTable("apps", "replicasets").findItem(w.Namespace, w.owner.Name)
 	}
 }
 
@@ -91,9 +95,12 @@ func (w *workload) addControllerObject(resource, kind, name string, owners ...ku
 	labels, _ := json.Marshal(w.Labels)
 	spec := fmt.Sprintf(`{"replicas":%d,"selector":{"matchLabels":%s},"template":{"metadata":{"labels":%s}}}`,
 		w.Replicas, labels, labels)
-	if kind == daemonSet {
+	switch kind {
+	case daemonSet:
 		spec = fmt.Sprintf(`{"selector":{"matchLabels":%s},"template":{"metadata":{"labels":%s},"spec":%s}}`,
 			labels, labels, w.daemonPodSpecJSON())
+	case deployment, "ReplicaSet":
+		spec = string(w.replicatedSpecJSON(kind))
 	}
 
 	meta := kube.Meta{Namespace: w.Namespace, Name: name, Labels: w.Labels, Owners: owners}
@@ -175,16 +182,8 @@ func (w *workload) createMissingPods() {
 				w.createPod(name, w.nextPresetNode())
 			}
 		}
-	default: // a pod that is being deleted is replaced at once
-		alive := 0
-		for _, it := range w.pods {
-			if p := it.rec.Pod; p.Deleting.IsZero() && !p.IsFinished() {
-				alive++
-			}
-		}
-		for ; alive < w.Replicas; alive++ {
-			w.createPod(w.owner.Name+"-"+w.cluster.nextPodSuffix(), w.nextPresetNode())
-		}
+	default:
+		w.syncReplicaSet()
 	}
 }
 
@@ -207,7 +206,8 @@ func (w *workload) createPod(name, node string) *item {
 			Owners: []kube.Owner{w.owner},
 		},
 		Node: node, Phase: kube.Pending, EmptyDirs: w.EmptyDirs, Containers: w.Containers, GracePeriod: w.Grace,
-		HostPaths: w.HostPaths, ToleratesCordon: w.ToleratesCordon || w.NodeName != "" || w.Kind == daemonSet,
+		Claims: w.Claims, HostPaths: w.HostPaths,
+		ToleratesCordon: w.ToleratesCordon || w.NodeName != "" || w.Kind == daemonSet,
 		Conditions: []kube.Condition{
 			{
 				Type: "Ready", Status: "False", Reason: "ContainersNotReady", Message: "containers are not ready",
