@@ -86,7 +86,7 @@ func (d *drainer) describeBlocker(eviction *podEviction) (b Blocker, stuck bool)
 		b.Reason = "the pod cannot be evicted: " + eviction.lastErr.Error()
 		stuck = true
 	}
-	return b, stuck
+	return eviction.explainMove(b, stuck)
 }
 
 func (d *drainer) explainBlockedEviction(eviction *podEviction, blocked *BlockedError) (string, []BudgetStatus) {

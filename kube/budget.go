@@ -6,8 +6,6 @@ import (
 	"path"
 	"slices"
 	"strings"
-
-	"github.com/ncnkit/lifecycle/internal/jobscope"
 )
 
 // BudgetStatus is the current state of a PodDisruptionBudget.
@@ -113,10 +111,8 @@ type labelPair struct{ key, value string }
 
 // readBudgetIndex indexes the budgets of a namespace. In a job preview, all nodes share one read.
 func readBudgetIndex(ctx context.Context, api Pods, namespace string, o options) (budgetIndex, error) {
-	return jobscope.ReadOnceForKey(ctx, namespace, func(ctx context.Context) (budgetIndex, error) {
-		all, err := retryRead(ctx, o, func(ctx context.Context) ([]PodDisruptionBudget, error) {
-			return api.Budgets(ctx, namespace)
-		})
+	return readOnce(ctx, o, "budgets in "+namespace, func(ctx context.Context) (budgetIndex, error) {
+		all, err := api.Budgets(ctx, namespace)
 
 		index := budgetIndex{all, map[labelPair][]int{}}
 		for i, b := range all {

@@ -22,6 +22,8 @@ type podEviction struct {
 	requested      bool      // the server has accepted the eviction, or may have
 	terminating    bool
 	falseGoneCount int // number of responses that wrongly reported the pod as gone
+
+	move *move // nil unless the pod's replacement starts first
 }
 
 // evictionState is the state of a podEviction.

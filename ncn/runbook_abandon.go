@@ -21,6 +21,9 @@ func (r *runbook) awaitEvictedStep() lifecycle.Step {
 		Help:    "Run kubectl describe on the pods named in the error. Repair them, then continue the job.",
 		Do: func(ctx context.Context) error {
 			if !r.writesLock() { // a standalone drain, which has already undone its own cordon
+				if err := r.newService().AbandonMoves(ctx); err != nil {
+					return err
+				}
 				return r.recordIfUnrecovered(ctx, r.waitForEvicted(ctx, timeout))
 			}
 			if err := r.newService().Undo(ctx); err != nil {

@@ -59,6 +59,10 @@ func podsOf(words string) (pods []kube.Pod) {
 		if kind == "ReplicaSet" {
 			pod.Labels = map[string]string{"pod-template-hash": name[strings.LastIndex(name, "-")+1:]}
 		}
+		if kind == "Deployment" { // lent by the ReplicaSet NAME-1
+			pod.Labels = map[string]string{"pod-template-hash": "1"}
+			pod.Annotations = map[string]string{"lifecycle.ncnkit.io/lent-by": name + "-1 " + name + "-1"}
+		}
 		if !isUnready {
 			pod.Conditions = []kube.Condition{{Type: "Ready", Status: "True"}}
 		}
@@ -106,6 +110,17 @@ func TestWorkIsBackOnlyWithItsPods(t *testing.T) {
 		},
 		"an update has replaced the pod with one that is not ready": {
 			before: "ReplicaSet/web-1@a", after: "ReplicaSet/web-2@a!", owner: "web-1", ownerJSON: none,
+		},
+		"a lent pod has not been replaced": {before: "Deployment/web@a", owner: "web-1", ownerJSON: one},
+		"the replacement of a lent pod is not ready": {
+			before:    "Deployment/web@a ReplicaSet/web-1@b!",
+			after:     "ReplicaSet/web-1@b!",
+			owner:     "web-1",
+			ownerJSON: one,
+		},
+		"a lent pod was an extra one": {
+			before: "Deployment/web@a ReplicaSet/web-1@b", after: "ReplicaSet/web-1@b",
+			owner: "web-1", ownerJSON: one, isBack: true,
 		},
 		"an update has ended": {
 			before: "ReplicaSet/web-1@a", after: "ReplicaSet/web-2@b ReplicaSet/web-api-1@b!",

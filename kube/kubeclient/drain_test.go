@@ -56,6 +56,26 @@ func podsToEvict(cluster *fakes.Cluster, node, namespace string) (pods []kube.Po
 	return pods
 }
 
+func TestDrainStartsTheReplacementFirst(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster, _, api := newTestCluster(t, fakes.Layout{Masters: 1, Workers: 3})
+		web := newWebOnFirstWorker(1)
+		web.ReadinessProbe = true
+		cluster.Kubernetes().AddWorkload(web)
+		policy := kube.Policy{
+			Default: kube.Rule{Action: kube.Skip}, Namespaces: map[string]kube.Rule{"default": {}},
+			StartFirst: lifecycle.Duration(time.Minute),
+		}
+
+		require.NoError(t, kube.Drain(t.Context(), api, "ncn-w001", kube.WithPolicy(policy)))
+
+		calls := cluster.Calls()
+		require.Len(t, calls, 3, "the cordon, one update and the eviction")
+		require.Equal(t, fakes.KubeUpdateObject, calls[1].Op)
+		require.Equal(t, 12*time.Second, calls[2].Time.Sub(calls[1].Time), "10 s to start, and one poll")
+	})
+}
+
 func TestDrain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster, _, api := newTestCluster(t, fakes.Layout{Masters: 1, Workers: 3})
