@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -425,6 +426,91 @@ func TestStartFirstWithoutPermissionIsRefused(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestPermissionIsNeededWhereverAPodMoves(t *testing.T) {
+	skipsStore := kube.Policy{
+		StartFirst: lifecycle.Duration(time.Minute), Namespaces: map[string]kube.Rule{"store": {Action: kube.Skip}},
+	}
+	tests := map[string]struct {
+		policy    kube.Option
+		isRefused bool
+	}{
+		"second namespace":    {startFirst, true},
+		"skipped namespace":   {kube.WithPolicy(skipsStore), false},
+		"without start-first": {nil, false},
+	}
+
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			runShop(t, func(t *testing.T, s shop) {
+				s.addWeb()
+				s.addWeb(func(w *deployment) { w.Namespace = "store" })
+				s.OnCall(func(c fakes.Call) error {
+					if c.Op == fakes.KubeUpdateObject && strings.HasPrefix(c.Detail, "store/") {
+						return lifecycle.Denied
+					}
+					return nil
+				}, nil)
+
+				err := s.drain(tt.policy)
+
+				require.Equal(t, tt.isRefused, err != nil, "%v", err)
+				require.Equal(t, tt.isRefused, len(s.Calls()) == 0)
+			})
+		})
+	}
+}
+
+// changingAPI changes the objects of one resource that it reads.
+type changingAPI struct {
+	kube.API
+	resource string
+	change   func(*kube.Object)
+}
+
+func (a changingAPI) Objects(ctx context.Context, q kube.ObjectQuery) ([]kube.Object, error) {
+	found, err := a.API.Objects(ctx, q)
+	if err == nil && q.Resource == a.resource {
+		a.change(&found[0])
+	}
+	return found, err
+}
+
+func TestPodIsNotLentIfItsObjectsHaveChanged(t *testing.T) {
+	recreate := func(o *kube.Object) { o.UID = "new" }
+	tests := map[string]changingAPI{
+		"Deployment was created again": {resource: "deployments", change: recreate},
+		"pod was created again":        {resource: "pods", change: recreate},
+		"pod was adopted": {resource: "pods", change: func(o *kube.Object) {
+			o.Owners = []kube.Owner{{APIVersion: "apps/v1", Kind: "ReplicaSet", UID: "new", Controller: true}}
+		}},
+	}
+
+	for name, api := range tests {
+		t.Run(name, func(t *testing.T) {
+			runShop(t, func(t *testing.T, s shop) {
+				s.addWeb()
+				api.API = s.Kube()
+
+				require.NoError(t, kube.Drain(t.Context(), api, "worker1", startFirst))
+
+				require.Equal(t, []string{"evict"}, s.writes())
+			})
+		})
+	}
+}
+
+func TestTerminatingPodIsNoLongerLent(t *testing.T) {
+	pod := kube.Pod{Meta: kube.Meta{
+		Annotations: map[string]string{"lifecycle.ncnkit.io/lent-by": "web-1 uid"},
+		Owners:      []kube.Owner{{APIVersion: "apps/v1", Kind: "Deployment", Name: "web", Controller: true}},
+	}}
+	require.True(t, pod.IsLent())
+
+	markDeleting(&pod)
+
+	require.False(t, pod.IsLent())
 }
 
 func TestNegativeStartFirstIsInvalid(t *testing.T) {
