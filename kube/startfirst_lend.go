@@ -18,7 +18,7 @@ import (
 // Services, budgets and network policies still select the old pod, whose labels are unchanged.
 // Nothing changes that an autoscaler, a GitOps tool or an operator would revert.
 
-// lentAnnotation holds the name and UID of a lent pod's ReplicaSet. It is the only record of a move.
+// lentAnnotation holds the name and UID of a lent pod's ReplicaSet: the only record of a move.
 const lentAnnotation = "lifecycle.ncnkit.io/lent-by"
 
 // IsLent reports whether a drain with [Policy].StartFirst has lent the pod to its Deployment, and
@@ -39,7 +39,7 @@ func isAppsKind(o *Owner, kind string) bool {
 	return o != nil && o.APIVersion == "apps/v1" && o.Kind == kind
 }
 
-// AbandonMoves gives the node's lent pods back to their ReplicaSets, which then delete their surplus
+// AbandonMoves gives the node's lent pods back to their ReplicaSets, which delete their surplus
 // pods, unready ones first. Only a [Drain] that was killed leaves such pods, and the next Drain or
 // [Uncordon] settles them too. Options: [WithTimeout], [WithPollInterval].
 //

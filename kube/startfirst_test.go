@@ -112,7 +112,7 @@ func TestStartFirstBehindABudget(t *testing.T) {
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			runShop(t, func(t *testing.T, s shop) {
-				// This is longer than HoldWhileBlocked waits for a budget that never allows an eviction.
+				// HoldWhileBlocked waits only 2 minutes for a budget that never allows an eviction.
 				s.addWeb(func(w *deployment) { w.StartTime = 3 * time.Minute })
 				for _, b := range tt.budgets {
 					s.addWebBudget(b)

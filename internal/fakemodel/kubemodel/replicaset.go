@@ -100,8 +100,8 @@ func (w *workload) syncReplicaSet() {
 	w.updateReplicaSetStatus(pods)
 }
 
-// listControlledPods returns the ReplicaSet's active pods, oldest first. They include orphans, which
-// the real controller adopts.
+// listControlledPods returns the ReplicaSet's active pods, oldest first. They include orphans,
+// which the real controller adopts.
 func (w *workload) listControlledPods() (pods []*item) {
 	for _, it := range w.pods {
 		owner := it.rec.Pod.ControlledBy()

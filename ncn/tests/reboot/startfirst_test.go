@@ -139,7 +139,7 @@ func TestStartFirstWithoutItsRoleIsRefusedBeforeTheCordon(t *testing.T) {
 }
 
 func TestLentPodIsSettledAfterAKill(t *testing.T) {
-	// In the killed job's own journal, a new job is refused until that one is continued or canceled.
+	// In the killed job's own journal, new jobs are refused until it is continued or canceled.
 	run := func(spec ncn.Spec) func(startFirstCluster) error {
 		spec.Hosts = []string{"worker1"}
 		return func(c startFirstCluster) error {
