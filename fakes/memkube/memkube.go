@@ -38,6 +38,8 @@ import (
 //
 // Only package fakes implements Admin, and later versions may add methods.
 type Admin interface {
+	JobAdmin
+
 	// AddPod adds a pod without a workload, and returns the pod. By default, the pod is in the
 	// namespace default, is running and ready, and has a grace period of 30 s. If a pod of that
 	// name exists, AddPod returns the existing pod unchanged. A controller can put a pod on a

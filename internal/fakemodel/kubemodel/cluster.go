@@ -39,6 +39,7 @@ type Cluster struct {
 	endpoints  *table
 
 	workloads        []*workload // the workloads, in the order in which they were added
+	jobs             []*batchJob
 	patroni          []*patroniCluster
 	unbound          []*item            // pods without a node, in the order of their creation
 	podsByNode       map[string][]*item // sorted; the API server's cache has an index of spec.nodeName too
@@ -94,6 +95,7 @@ func (c *Cluster) addDefaultTables() {
 		{"apps", "v1", "deployments", "Deployment", namespaced, []string{"deploy"}},
 		{"apps", "v1", "replicasets", "ReplicaSet", namespaced, []string{"rs"}},
 		{"apps", "v1", "statefulsets", "StatefulSet", namespaced, []string{"sts"}},
+		{"batch", "v1", "jobs", "Job", namespaced, nil},
 		{"coordination.k8s.io", "v1", "leases", "Lease", namespaced, nil},
 		{"", "v1", "persistentvolumes", "PersistentVolume", clusterScoped, []string{"pv"}},
 		{"storage.k8s.io", "v1", "volumeattachments", "VolumeAttachment", clusterScoped, nil},
@@ -211,6 +213,9 @@ func (c *Cluster) queueBudgetUpdate(b *item) {
 
 // runControllers runs the controllers until none has work to do.
 func (c *Cluster) runControllers() {
+	for _, j := range c.jobs {
+		j.sync()
+	}
 	for c.dirty {
 		c.dirty = false
 		for _, w := range c.workloads {
