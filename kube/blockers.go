@@ -45,8 +45,9 @@ func (e *StuckError) Error() string {
 // remainingPodsError returns the error of a drain whose context has ended.
 func (d *drainer) remainingPodsError(ctx context.Context) error {
 	e := &StuckError{Node: d.node, Time: time.Now()}
+	isHolding := len(d.holds) > 0 || d.hasProtectedPods()
 	for _, eviction := range d.order {
-		if b, stuck := d.describeBlocker(eviction); stuck || len(d.holds) == 0 {
+		if b, stuck := d.describeBlocker(eviction); stuck || !isHolding {
 			e.Blockers = append(e.Blockers, b)
 		}
 	}
@@ -56,7 +57,7 @@ func (d *drainer) remainingPodsError(ctx context.Context) error {
 		if err := d.checkNotBlocked(0); err != nil {
 			return err
 		}
-		return kind.Errorf("timed out waiting for pods to leave the node: %w", e)
+		return d.wrapIfProtected(kind.Errorf("timed out waiting for pods to leave the node: %w", e))
 	}
 	return kind.Errorf("stopped before the drain finished (%w): %w", ctx.Err(), e)
 }
@@ -67,6 +68,8 @@ func (d *drainer) describeBlocker(eviction *podEviction) (b Blocker, stuck bool)
 	b = Blocker{Pod: eviction.pod.Ref(), Owner: controllerName(eviction.pod), Since: eviction.since}
 	var blocked *BlockedError
 	switch {
+	case d.isProtected(eviction):
+		b.Reason, stuck = d.protectionOf(eviction).reason, true
 	case d.holds[eviction] != nil:
 		b.Reason, b.Budgets = d.holds[eviction].explain()
 		stuck = true

@@ -57,6 +57,12 @@ func (d *drainer) startHolds(ctx context.Context) error {
 // never holds the drain again, so the budgets do not all have to allow a disruption at the same
 // moment.
 func (d *drainer) updateHolds(ctx context.Context) error {
+	if d.hasProtectedPods() { // they have appeared or been marked since awaitProtectedPods
+		if err := d.updateProtections(ctx); err != nil && ctx.Err() == nil {
+			return err
+		}
+	}
+
 	read := map[string]budgetList{}
 	for _, eviction := range d.order {
 		h := d.holds[eviction]
@@ -113,6 +119,10 @@ func (h *hold) isReleasedBy(covering []PodDisruptionBudget, pod Pod) bool {
 // isHeld reports whether the pod's eviction must wait. Evictions that might release a hold are
 // allowed through.
 func (d *drainer) isHeld(eviction *podEviction) bool {
+	if d.isProtected(eviction) {
+		return true
+	}
+
 	ready, _ := eviction.pod.Ready()
 	mayEndHold := false
 	for holder, h := range d.holds {

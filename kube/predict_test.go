@@ -28,7 +28,8 @@ func TestPredict(t *testing.T) {
 	require.NoError(t, kube.Cordon(t.Context(), api, testNode, kube.WithOwner("r-9")))
 	api.calls = nil
 
-	got, err := kube.PredictDrain(t.Context(), api, testNode, kube.WithPolicy(kube.Policy{EmptyDir: true}))
+	got, err := kube.PredictDrain(t.Context(), api, testNode, kube.WithPolicy(kube.Policy{EmptyDir: true}),
+		kube.SkipInterruptions())
 
 	require.NoError(t, err)
 	db := []kube.BudgetStatus{{Namespace: "shop", Name: "db", Allowed: 1, Healthy: 3, Desired: 2, Expected: 3}}

@@ -42,7 +42,7 @@ var optionHints = map[string]string{
 	"Consent.Unreachable": "to rebuild an unreachable node from its last backup, use --unreachable NODE",
 	"CurrentFiles":        "to keep the node's files, run ncnctl restore NODE --from current",
 	"NoDrain":             "to leave the pods on the node, use --no-drain",
-	"Rule.Unmanaged":      "to delete unmanaged pods, use --drain-unmanaged NAMESPACE",
+	"Rule.Unmanaged":      "to evict unmanaged or protected pods, use --drain-unmanaged NAMESPACE",
 	"Spec.Force":          "to force a power command, use --force REASON",
 	"Spec.Image":          "--image sets the image of masters and workers",
 	"Spec.StorageImage":   "--storage-image sets the image of storage nodes",

@@ -127,6 +127,7 @@ func TestClusterRole(t *testing.T) {
 			{Namespace: "gone", APIVersion: "apps/v1", Kind: "ReplicaSet", Name: "a", Ready: 1},
 			{Namespace: "gone", APIVersion: "apps/v1", Kind: "StatefulSet", Name: "a", Ready: 1},
 		}, new(workload.Stability)))
+		predictJobsAndOutages(t, cluster, api)
 		drainAndRemoveNode(t, cluster, api)
 
 		mu.Lock()

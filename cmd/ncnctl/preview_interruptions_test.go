@@ -1,0 +1,60 @@
+package main
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/memkube"
+)
+
+func TestPromptAndDryRunsNameInterruptionsInAFewLines(t *testing.T) {
+	onPlainCluster(t, fakes.Layout{Kubeadm: true, Masters: 1, Workers: 6}, func(o operator) {
+		o.Kubernetes().AddJob(
+			memkube.Job{Namespace: "lab", Name: "report", On: []string{"worker1"}, BackoffLimit: new(0)},
+		)
+		for i := 1; i <= 6; i++ {
+			on := []string{fmt.Sprint("worker", i)}
+			o.Kubernetes().AddWorkload(memkube.Workload{
+				Kind: "StatefulSet", Namespace: "shop", Name: fmt.Sprint("db", i), Replicas: 1, On: on,
+			})
+		}
+		const want = "WARNING: workloads that lose their last ready pod: StatefulSet shop/db1, StatefulSet shop/db2, " +
+			"StatefulSet shop/db3, StatefulSet shop/db4 and 2 more\n" +
+			"The drain waits for a pod because its eviction would fail its Job for good: Job lab/report\n"
+
+		reboot, _ := o.expectNoChange(exitOK, "reboot worker[1-6] --dry-run")
+		drain, _ := o.expectNoChange(exitOK, "drain worker[1-6] --dry-run --max-unavailable 6")
+		verbose, _ := o.expectNoChange(exitOK, "reboot worker[1-6] --dry-run --verbose")
+		prompt := o.answer("no", exitRefused, "reboot worker[1-6]")
+
+		require.Contains(o.t, reboot, want)
+		require.Contains(o.t, reboot, "worker1, worker2, worker3, worker4, worker5, worker6 (worker")
+		require.Contains(o.t, drain, want)
+		require.Contains(o.t, drain, podsProtected)
+		require.Contains(o.t, verbose, "StatefulSet shop/db6")
+		require.Contains(o.t, prompt, want)
+	})
+}
+
+func TestDoctorAndRefusalNameAMarkedServer(t *testing.T) {
+	onPlainCluster(t, fakes.Layout{Kubeadm: true, Masters: 1, Workers: 3}, func(o operator) {
+		for name, emptyDirs := range map[string][]string{"notebook": {"work"}, "stateless": nil} {
+			o.Kubernetes().AddWorkload(memkube.Workload{
+				Kind: "StatefulSet", Namespace: "lab", Name: name, Replicas: 1, On: []string{"worker2"},
+				EmptyDirs: emptyDirs, Annotations: map[string]string{"karpenter.sh/do-not-disrupt": "true"},
+			})
+		}
+
+		_, doctor, _ := o.run("doctor")
+		_, refusal := o.expectNoChange(exitRefused, "reboot worker2 --confirm worker2")
+
+		require.Contains(o.t, doctor, "lab/notebook-0")
+		require.NotContains(o.t, doctor, "stateless")
+		require.Contains(o.t, refusal, "lab/notebook-0")
+		require.Contains(o.t, refusal, "--drain-unmanaged NAMESPACE")
+		o.expectConfirmed(exitOK, "reboot worker2 --drain-unmanaged lab")
+	})
+}
