@@ -163,7 +163,7 @@ var exampleStrings = map[string]string{
 	"paths": "/etc/motd", "require": "/etc/motd", "linksTo": "/opt",
 	"disposable": "/opt/agent", "recipients": "age1...", "authorizedKeys": `"ssh-ed25519 AAAA..."`,
 	"run": "./script", "program": "./script", "check": "./check", "arm": "./arm", "status": "./status",
-	"disarm": "./disarm", "reboot": `'scontrol reboot "$NODE"'`,
+	"disarm": "./disarm", "mustFinish": "app=batch", "action": "skip", "reboot": `'scontrol reboot "$NODE"'`,
 }
 
 // exampleValue returns a value of type t in YAML's flow style.

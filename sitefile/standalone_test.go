@@ -79,6 +79,8 @@ func TestMistakesWithoutKubernetes(t *testing.T) {
 		{"secrets", valid + "secrets: {s3: {namespace: a, name: b}}"},
 		{"limits.maxPerZone", valid + "limits: {maxPerZone: 1}"},
 		{"timeouts.drain", valid + "timeouts: {drain: 1m}"},
+		{"drain", valid + "drain: {startFirst: 5m}"},
+		{"drain", inDir + withSlurm + "drain: {keepEmptyDir: true}"},
 		{"installer", valid + "backups: b\ninstaller: {join: self}"},
 		{"disposable", valid + "disposable: [/opt]"},
 		{"archive.paths.worker", valid + "archive: {paths: {worker: [/etc/a]}}"},
