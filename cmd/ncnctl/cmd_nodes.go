@@ -204,9 +204,13 @@ func isHealthUnknown(n ncn.NodeState) bool {
 func (a *app) printNodeNotes(nodes []nodeView) {
 	type note struct{ node, text string }
 	var notes []note
+	var commands []string
 	for _, n := range nodes {
 		for _, p := range n.Problems {
 			notes = append(notes, note{n.Node, p.Description})
+			if p.LentPod != "" {
+				commands = append(commands, a.formatCommandForLentPod(n.Node, p.Job))
+			}
 		}
 		if text := describeNextBoot(n.NodeState); text != "" {
 			notes = append(notes, note{n.Node, "its next boot " + text})
@@ -225,6 +229,12 @@ func (a *app) printNodeNotes(nodes []nodeView) {
 			names = append(names, n.node)
 		}
 		a.stdout.printField(strings.Join(names, ", "), same[0].text)
+	}
+	if len(commands) > 0 {
+		a.stdout.printf("To remove the extra pods, run:")
+	}
+	for _, command := range slices.Compact(slices.Sorted(slices.Values(commands))) {
+		a.stdout.printCommand(command)
 	}
 }
 

@@ -6,7 +6,8 @@
 //
 // The gauges are read from the journal, Kubernetes, BSS and soaking nodes, so all of a site's
 // servers report the same values. Step durations cover only the steps that this process ran. Only
-// the lock, soak and timer gauges have node and job labels, and no label identifies an operator.
+// the gauges of locks, soaks, timers and lent pods have node and job labels, and no label
+// identifies an operator.
 package metrics
 
 import (
@@ -41,6 +42,8 @@ var (
 		"Number of nodes whose last run ended in the state needs-attention or unknown.", nil, nil)
 	failedSoakDesc = prometheus.NewDesc("lifecycle_node_soak_failed",
 		"1 for each node that has failed its soak.", []string{"node", "job_id"}, nil)
+	lentPodsDesc = prometheus.NewDesc("lifecycle_node_lent_pods",
+		"Number of extra pods that a killed drain has left on a node.", []string{"node", "job_id"}, nil)
 	lockDesc = prometheus.NewDesc("lifecycle_maintenance_lock_start_time_seconds",
 		"Unix time at which a maintenance lock was acquired.", []string{"node", "role", "state", "job_id", "op"}, nil)
 	pendingDesc = prometheus.NewDesc("lifecycle_maintenance_lock_pending",
@@ -91,7 +94,7 @@ func (c *Collector) Describe(out chan<- *prometheus.Desc) {
 
 	gauges := []*prometheus.Desc{
 		jobsDesc, armedDesc, needAttentionDesc, lockDesc, pendingDesc, waitingDesc, timerWaitDesc, successDesc,
-		failedSoakDesc,
+		failedSoakDesc, lentPodsDesc,
 	}
 	for _, d := range gauges {
 		out <- d
@@ -137,6 +140,9 @@ func (c *Collector) readGauges() (all []prometheus.Metric) {
 	}
 	if c.site.Exec != nil {
 		readers["soaks"] = c.listFailedSoaks
+	}
+	if c.site.Kube != nil {
+		readers["lent_pods"] = c.countLentPods
 	}
 	if c.site.HasLocks() {
 		readers["locks"] = c.listLocks
@@ -253,6 +259,18 @@ func (c *Collector) listFailedSoaks(ctx context.Context) (gauges []prometheus.Me
 	jobOf, err := c.site.FailedSoaks(ctx)
 	for node, id := range jobOf {
 		gauges = append(gauges, newGauge(failedSoakDesc, 1, node, id))
+	}
+	return gauges, err
+}
+
+func (c *Collector) countLentPods(ctx context.Context) (gauges []prometheus.Metric, err error) {
+	pods, err := c.site.LentPods(ctx)
+	counts := map[[2]string]int{}
+	for _, p := range pods {
+		counts[[2]string{p.Node, p.Job}]++
+	}
+	for labels, count := range counts {
+		gauges = append(gauges, newGauge(lentPodsDesc, count, labels[:]...))
 	}
 	return gauges, err
 }
