@@ -44,7 +44,7 @@ archives:
       - {src: internal/test/clustertest/reinstall-etc, info: *text}
       - {src: "examples/{reboot,repair,upgrade}/main*.go", info: *text} # the programs that the SDK guides explain
       - {src: "cmd/{ncnctl,lifecycle-server}/deploy/*", dst: deploy, strip_parent: true, info: *text}
-      - {src: kube/kubeclient/clusterrole.yaml, dst: deploy, strip_parent: true, info: *text}
+      - {src: "kube/kubeclient/*.yaml", dst: deploy, strip_parent: true, info: *text}
 
 checksum:
   name_template: SHA256SUMS
