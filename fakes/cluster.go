@@ -35,6 +35,9 @@ type Layout struct {
 
 	// Nodes are additional nodes with their own names, for example from a site's inventory.
 	Nodes []lifecycle.Node
+	// Groups has the group of each node, by the node's name. [Cluster.Site] defines these groups,
+	// without rules.
+	Groups map[string]string
 
 	// Kubeadm replaces CSM with Debian, a kubeadm cluster, and package netboot. The nodes are named
 	// master1, worker1 and so on. Storage, Release and PhoneHome belong to CSM, and are ignored.
@@ -381,6 +384,12 @@ func (c *Cluster) Site() *ncn.Site {
 		Actor:     "test",
 
 		ControllerExec: c.ControllerExec,
+		Groups:         map[string]ncn.Group{},
+	}
+	for _, m := range c.Machines() {
+		if m.node.Group != "" {
+			site.Groups[m.node.Group] = ncn.Group{}
+		}
 	}
 	if c.layout.Fast {
 		site.SettleTime, site.PollInterval = time.Millisecond, time.Millisecond

@@ -123,8 +123,9 @@ func (b batch) specForNode(n NodeState) Spec {
 // specForRepair returns the spec of op on one node, with those of the job's actions, checks and
 // waivers that apply to it. BeforeJob and AfterJob actions are left out.
 func (b batch) specForRepair(op Op, n NodeState) Spec {
+	node := lifecycle.Node{Role: n.Role, Group: n.Group}
 	keep := func(entry selected) bool {
-		return entry.fitsRole(n.Role) && !entry.Phase.runsOncePerJob() && b.site.fitsOp(entry.Name, op)
+		return entry.fitsNode(node) && !entry.Phase.runsOncePerJob() && b.site.fitsOp(entry.Name, op)
 	}
 	spec := Spec{
 		Op: op, Hosts: []string{n.Node}, Role: n.Role,

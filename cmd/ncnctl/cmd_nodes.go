@@ -19,12 +19,17 @@ type nodesCmd struct {
 	Role  string   `type:"role" enum:"${roles}" default:"" placeholder:"ROLE" help:"${roleHelp}"`
 
 	Selector *string `short:"l" placeholder:"LABELS" help:"Select nodes by Kubernetes labels, such as pool=gpu,!spare."`
+
+	Group []string `placeholder:"NAME" sep:"none" help:"Select the nodes of a group. May be repeated."`
 }
 
 // Validate rejects two selections. Package kong calls it.
 func (c *nodesCmd) Validate() error {
-	if c.Selector != nil && len(c.Hosts) > 0 {
+	switch {
+	case len(c.Hosts) > 0 && c.Selector != nil:
 		return errors.New("specify either node names or --selector, but not both")
+	case len(c.Hosts) > 0 && len(c.Group) > 0:
+		return errors.New("specify either node names or --group, but not both")
 	}
 	return nil
 }
@@ -37,7 +42,7 @@ type nodeView struct {
 
 // Run lists the nodes. If a data source is unreachable, a note below the table names it.
 func (c *nodesCmd) Run(ctx context.Context, a *app, s *sitefile.Site, jobs *job.Service) error {
-	hosts, err := (&hostSelector{Hosts: c.Hosts, Selector: c.Selector}).resolveHosts(ctx, s)
+	hosts, err := (&hostSelector{Hosts: c.Hosts, Selector: c.Selector, Group: c.Group}).resolveHosts(ctx, s)
 	if err != nil {
 		return err
 	}
@@ -100,7 +105,7 @@ func (c *nodesCmd) listLocks(ctx context.Context, s *ncn.Site, states []ncn.Node
 		return nil, err
 	}
 
-	selectsAll := len(c.Hosts) == 0 && c.Selector == nil
+	selectsAll := len(c.Hosts)+len(c.Group) == 0 && c.Selector == nil
 	for _, lock := range locks {
 		isNamed := slices.ContainsFunc(states, func(n ncn.NodeState) bool { return n.Node == lock.Node })
 		matchesName := selectsAll || isNamed
@@ -127,6 +132,12 @@ func (a *app) printNodeTable(nodes []nodeView) {
 			n.Node, string(n.Role), n.XName, string(n.Power), images[i], summarizeKubernetes(n.NodeState),
 			string(n.Reachability), string(n.System), n.Job, formatNodeStatus(n.NodeState),
 		})
+	}
+	if slices.ContainsFunc(nodes, func(n nodeView) bool { return n.Group != "" }) {
+		rows[0] = slices.Insert(rows[0], 2, "GROUP")
+		for i, n := range nodes {
+			rows[i+1] = slices.Insert(rows[i+1], 2, n.Group)
+		}
 	}
 	a.printListing(rows, "XNAME", "POWER", "KUBERNETES", "REACH", "SYSTEM")
 }
@@ -263,6 +274,7 @@ func nameSource(source string) string {
 
 func (a *app) printNode(ctx context.Context, n ncn.NodeState) {
 	a.stdout.printf("Node %s (%s)", n.Node, joinNonEmpty(", ", string(n.Role), n.XName))
+	a.stdout.printField("Group", n.Group)
 	a.stdout.printField("Status", formatNodeStatus(n))
 	a.stdout.printField("Reachability", reachTexts[n.Reachability])
 	a.stdout.printField("Power", string(n.Power))

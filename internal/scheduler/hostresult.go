@@ -106,9 +106,13 @@ func (h *HostState) newResultRecord(err error) journal.Record {
 	}
 }
 
-// haltIfFatal halts the rollout if [Rollout.IsFatal] says so. mayRecord is false if the journal has
-// failed: the host's result must then wait, or the next owner would miss the halt.
+// haltIfFatal halts the rollout if [Rollout.IsAwaited] or [Rollout.IsFatal] says so. mayRecord is
+// false if the journal has failed: the host's result must then wait, or the next owner would miss
+// the halt.
 func (c *coordinator) haltIfFatal(ctx context.Context, h *HostState) (mayRecord bool) {
+	if c.rollout.IsAwaited != nil && c.rollout.IsAwaited(h.Host) {
+		return c.haltBeforeResult(ctx, h.Host+" failed, and later groups have to wait for it")
+	}
 	if c.rollout.IsFatal == nil || c.state.Halted != "" || c.state.Canceled != "" {
 		return true
 	}

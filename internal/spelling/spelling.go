@@ -1,6 +1,27 @@
 // Package spelling compares names, to find the one that a user meant.
 package spelling
 
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/ncnkit/lifecycle/internal/printable"
+)
+
+// Suggest returns the next step for an error about a name that is not among the defined ones.
+func Suggest(name string, defined []string) string {
+	if len(defined) == 0 {
+		return "define it first"
+	}
+	distance := func(other string) int { return Distance(strings.ToLower(name), strings.ToLower(other)) }
+	nearest := slices.MinFunc(defined, func(a, b string) int { return distance(a) - distance(b) })
+	if 2*distance(nearest) <= max(len(name), len(nearest)) {
+		return fmt.Sprintf("did you mean %q?", nearest)
+	}
+	return "choose from " + printable.JoinNames(defined)
+}
+
 // Distance returns the Levenshtein distance between a and b.
 func Distance(a, b string) int {
 	row := make([]int, len(b)+1)

@@ -21,10 +21,11 @@ type Config struct {
 	DeputyKeys lifecycle.Credentials
 }
 
-// Override replaces a node's default addresses. Empty fields are ignored.
+// Override replaces a node's default addresses, and sets its group. Empty fields are ignored.
 type Override struct {
-	Addr string // for SSH, "host" or "host:port"
-	BMC  string // "host" or "host:port"
+	Addr  string // for SSH, "host" or "host:port"
+	BMC   string // "host" or "host:port"
+	Group string // see [lifecycle.Node]
 }
 
 // newServiceClient returns a client for a service behind the gateway.

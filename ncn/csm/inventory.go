@@ -197,6 +197,6 @@ func (i *slsInventory) nodeFromHardware(h slsHardware) (lifecycle.Node, error) {
 	override := i.nodes[name]
 	return lifecycle.Node{
 		Name: name, Role: rolesBySubRole[h.ExtraProperties.SubRole], XName: h.Xname,
-		Addr: override.Addr, BMC: cmp.Or(override.BMC, name+"-mgmt"),
+		Addr: override.Addr, BMC: cmp.Or(override.BMC, name+"-mgmt"), Group: override.Group,
 	}, nil
 }
