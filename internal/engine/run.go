@@ -142,9 +142,11 @@ func (e *executor) executePlan(ctx context.Context) error {
 	err := guard.CallWithCleanup(ctx, "the journal", func() error { // the steps have their own guard
 		e.emitEvent(lifecycle.Event{Type: lifecycle.EventPlan, Summary: e.plan.Kind})
 		err := e.runSteps(ctx)
-		if !errors.As(err, new(stopError)) {
-			state, err = e.runFinallyAndRecordEnd(ctx, err)
+		if errors.As(err, new(stopError)) {
+			e.suspendSteps(ctx, err)
+			return err
 		}
+		state, err = e.runFinallyAndRecordEnd(ctx, err)
 		return err
 	}, func(exit error) {
 		defer func() { _ = e.releaseTarget(ctx, state) }()
