@@ -74,5 +74,5 @@ func (m *Machine) printActionStatus(dir, key string, stdout io.Writer) {
 	hasRebooted := last > 0 && read(last, "started") != m.bootID
 	fmt.Fprintln(stdout, running, last, cmp.Or(read(last, "status"), "-1"), hasRebooted)
 	output := read(last, "output")
-	fmt.Fprint(stdout, output[max(0, len(output)-4096):])
+	fmt.Fprint(stdout, output[max(0, len(output)-4097):])
 }

@@ -252,9 +252,9 @@ func runSha256sum(inv *invocation) int {
 	return status
 }
 
-// runTail simulates `tail -c 4096 FILE`.
+// runTail simulates `tail -c 4097 FILE`.
 func runTail(inv *invocation) int {
-	if len(inv.args) != 3 || !inv.argsEqual("-c", "4096", inv.args[2]) {
+	if len(inv.args) != 3 || !inv.argsEqual("-c", "4097", inv.args[2]) {
 		return inv.failUnsupportedArgs()
 	}
 
@@ -262,6 +262,6 @@ func runTail(inv *invocation) int {
 	if err != nil {
 		return inv.failWithMessage(1, "cannot open '%s' for reading: %s", inv.args[2], errnoText(err))
 	}
-	_, _ = inv.out.Write(data[max(0, len(data)-4096):])
+	_, _ = inv.out.Write(data[max(0, len(data)-4097):])
 	return 0
 }

@@ -77,9 +77,16 @@ func exitStatus(exit *exec.ExitError) int {
 }
 
 // Tail returns the last 500 bytes of a program's output, for a message.
-func Tail(text []byte) string {
-	const limit = 500
-	return string(bytes.TrimSpace(bytes.ToValidUTF8(text[max(0, len(text)-limit):], []byte("?"))))
+func Tail(text []byte) string { return LastBytes(text, 500) }
+
+// LastBytes returns at most limit bytes from the end of a program's output, after a notice if there
+// was more.
+func LastBytes(text []byte, limit int) string {
+	end := string(bytes.TrimSpace(bytes.ToValidUTF8(text[max(0, len(text)-limit):], []byte("?"))))
+	if len(text) > limit {
+		return "[earlier output truncated] " + end
+	}
+	return end
 }
 
 // cancelOnLeaseLoss returns a context that ends when a check of the run's lease fails. The lease is

@@ -12,6 +12,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/process"
 	"github.com/ncnkit/lifecycle/internal/userscript"
+	"github.com/ncnkit/lifecycle/ncn/internal/shell"
 )
 
 // StatusNotFound is the shell's exit status for a missing program.
@@ -36,6 +37,14 @@ func NewLocalRunner(env ...string) Runner {
 	return func(ctx context.Context, cmd lifecycle.Command) (lifecycle.Result, error) {
 		input := strings.Join(cmd.Args, "\n") + "\n"
 		return process.Run(ctx, cmd.Name, []string{"/bin/sh", "-c", cmd.Script}, []byte(input), env...)
+	}
+}
+
+// WithJob returns a [Runner] that passes the ID of a job to its scripts, in $JOB.
+func (run Runner) WithJob(id string) Runner {
+	return func(ctx context.Context, cmd lifecycle.Command) (lifecycle.Result, error) {
+		cmd.Script = "export JOB=" + shell.Quote(id) + "; " + cmd.Script
+		return run(ctx, cmd)
 	}
 }
 

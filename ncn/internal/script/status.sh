@@ -19,4 +19,4 @@ record=$dir/$key.$number status=-1 boot=$now restarted=false
 [ ! -s "$record/started" ] || read -r boot pid <"$record/started"
 [ "$boot" = "$now" ] || restarted=true
 echo "$running $number $status $restarted"
-[ ! -e "$record/output" ] || tail -c 4096 "$record/output"
+[ ! -e "$record/output" ] || tail -c 4097 "$record/output"
