@@ -69,6 +69,9 @@ func (c TimerCall) describeWork(done []string) string {
 		}
 		sentences = append(sentences, verb+printable.JoinNames(done)+".")
 	}
+	if rebooted := c.lastJob().RebootedHosts(); len(rebooted) > 0 && c.Operation == string(ncn.OpMaintain) {
+		sentences = append(sentences, "Rebooted "+printable.JoinNames(rebooted)+".")
+	}
 	if len(c.Result.Unlocked) > 0 {
 		sentences = append(sentences, "Returned "+printable.JoinNames(c.Result.Unlocked)+" to service.")
 	}

@@ -9,6 +9,7 @@ import (
 type backupCmd struct {
 	hostSelector
 	jobFlags
+	idFlag
 	Path []string `help:"Additional path to back up, relative to /. May be repeated."`
 }
 
@@ -21,7 +22,7 @@ func (*backupCmd) Help() string {
 
 // Run backs up the nodes.
 func (c *backupCmd) Run(ctx context.Context, a *app) error {
-	j := nodeJob{hostSelector: c.hostSelector, jobFlags: c.jobFlags}
+	j := nodeJob{hostSelector: c.hostSelector, jobFlags: c.jobFlags, idFlag: c.idFlag}
 	return j.submitSpec(ctx, a, ncn.Spec{Op: ncn.OpBackup, Paths: c.Path})
 }
 

@@ -179,6 +179,7 @@ func (a *app) printJob(s job.Status, host string) {
 	out.printf("%s", a.formatClusterAndImage(s))
 	out.printf("Started %s by %s; updated %s", formatTime(s.Began), cmp.Or(s.Actor, "-"), formatTime(s.Updated))
 	out.printField("Owner", describeOwner(s))
+	printRebootedNodes(out, s)
 	printWhyJobStopped(out, s)
 	if s.TakingTurns {
 		out.printField("Taking turns", s.WaitReason)

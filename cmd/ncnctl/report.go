@@ -11,6 +11,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/advice"
 	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/ncn"
 )
 
 // activityOfOperation has the operations whose heading reads well with a verb.
@@ -45,6 +46,17 @@ func (a *app) printJobResult(s job.Status, reported string) {
 	} else {
 		a.printMultiNodeResult(s, reported)
 	}
+
+	spec, _ := job.SpecOf[ncn.Spec](s)
+	idle := slices.DeleteFunc(s.Nodes(), func(h job.HostStatus) bool { return !h.Idle })
+	a.warnOfSkippedActions(spec, jobHostNames(job.Status{Hosts: idle}))
+}
+
+// printRebootedNodes names the nodes that a job with --reboot-if has rebooted.
+func printRebootedNodes(out *console, s job.Status) {
+	if spec, _ := job.SpecOf[ncn.Spec](s); spec.RebootIf != "" {
+		out.printField("Rebooted", cmp.Or(strings.Join(s.RebootedHosts(), ", "), "none"))
+	}
 }
 
 func printSingleNodeResult(out *console, s job.Status, reported string) {
@@ -53,6 +65,7 @@ func printSingleNodeResult(out *console, s job.Status, reported string) {
 		return
 	}
 	out.printf("%s", formatJobSummary(s))
+	printRebootedNodes(out, s)
 	printWhyJobStopped(out, s)
 	out.printField("  "+h.Name, describeHostProgress(h))
 	printLosses(out, "", h.Name, advice.Losses(h))
@@ -78,6 +91,7 @@ func (a *app) printMultiNodeResult(s job.Status, reported string) {
 	})
 
 	out.printf("%s", formatJobSummary(s))
+	printRebootedNodes(out, s)
 	printWhyJobStopped(out, s)
 	if len(hosts) > 0 {
 		printHostTable(out, hosts, reported)

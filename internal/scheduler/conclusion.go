@@ -26,10 +26,12 @@ func (h *hostRun) attachRun(ctx context.Context, res hostResult) hostResult {
 	return res
 }
 
-// The data of a host's result for [rollout.Conclusion].Idle, without and with Verified.
+// The data of a host's result, from its [rollout.Conclusion].
 const (
-	idleHostData     = `"idle"`
-	verifiedHostData = `"verified"`
+	idleHostData        = `"idle"`
+	verifiedHostData    = `"verified"` // Idle and Verified
+	rebootedHostData    = `"rebooted"`
+	notRebootedHostData = `"not-rebooted"` // MayReboot without Rebooted
 )
 
 // applyConclusion calls [Rollout.Conclude] and completes the host's result record.
@@ -49,6 +51,12 @@ func (c *coordinator) applyConclusion(ctx context.Context, run journal.Status, r
 	}
 
 	amendResult(rec, conclusion)
+	switch h := &c.state.Hosts[c.index[rec.Step]]; {
+	case conclusion.Rebooted:
+		rec.Data = json.RawMessage(rebootedHostData)
+	case conclusion.MayReboot && !h.endsIdle(*rec):
+		rec.Data = json.RawMessage(notRebootedHostData)
+	}
 	if conclusion.Halt != "" {
 		return c.haltBeforeResult(ctx, conclusion.Halt)
 	}

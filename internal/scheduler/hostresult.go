@@ -188,6 +188,9 @@ func (h *HostState) endsIdle(result journal.Record) bool {
 func (h *HostState) markEnded(rec journal.Record, now time.Time) {
 	h.Idle = h.endsIdle(rec)
 	h.hasNotTestedChange = h.Idle && string(rec.Data) == idleHostData
+	h.Rebooted = h.Rebooted || string(rec.Data) == rebootedHostData
+	isDone := rec.Outcome == lifecycle.OutcomeDone
+	h.hasSkippedReboot = isDone && !h.Rebooted && string(rec.Data) == notRebootedHostData
 	if rec.Outcome != lifecycle.OutcomeSkipped && rec.State != lifecycle.StateRefused {
 		h.MayBeChanged = true
 		h.isUnfinished = rec.Outcome == lifecycle.OutcomeFailed

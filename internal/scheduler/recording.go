@@ -136,7 +136,7 @@ func (c *coordinator) initState(args planArgs, s State) (err error) {
 	}
 
 	if c.rollout.Health == nil {
-		s.Healthy = c.rules.waves
+		s.Healthy = len(s.Hosts) // after all waves, whose number may still grow
 	}
 	c.rollout.markHosts(&s)
 

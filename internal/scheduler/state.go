@@ -250,8 +250,16 @@ func (s *State) resetFailedHosts() {
 // reset lets a host that has ended wait for its next attempt.
 func (h *HostState) reset() {
 	*h = HostState{
-		Host: h.Host, Group: h.Group, Attempts: h.Attempts, Run: h.Run, EarlierRuns: h.EarlierRuns,
-		skips: h.skips, MayBeChanged: h.MayBeChanged, isUnfinished: h.isUnfinished, wasOvertaken: h.wasOvertaken,
+		Host:            h.Host,
+		Group:           h.Group,
+		Attempts:        h.Attempts,
+		Run:             h.Run,
+		EarlierRuns:     h.EarlierRuns,
+		Rebooted:        h.Rebooted,
+		skips:           h.skips,
+		MayBeChanged:    h.MayBeChanged,
+		isUnfinished:    h.isUnfinished,
+		wasOvertaken:    h.wasOvertaken,
 		needsNewRun:     h.isDeferred() || h.Outcome == lifecycle.OutcomeDone,
 		hasFailedBefore: h.Outcome == lifecycle.OutcomeFailed && h.Kind != lifecycle.Canceled,
 	}

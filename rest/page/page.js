@@ -248,6 +248,7 @@ async function viewJob(requested, last) {
   for (const host of job.hosts) {
     host.isAbandoned = host.state === 'running' && host.displayState !== 'running';
     host.state = host.displayState;
+    if (host.state === 'done' && host.rebooted && job.operation !== 'reboot') host.message ??= 'rebooted';
   }
   const nodes = job.hosts.filter((host) => !host.jobLevel);
   const counts = countStates(nodes.map((host) => host.state));
@@ -285,6 +286,7 @@ function choosePage(hosts, place) {
 
 function jobSummary({ cluster, job, operation }, nodes, counts, now) {
   const failed = nodes.filter(hasFailed).length;
+  const rebooted = nodes.filter((host) => host.rebooted).length;
   const estimate = [
     job.timeLeft && figure(`about ${formatDuration(parseDuration(job.timeLeft))}`, 'left'),
     job.overdue && el('b.waits', 'Taking longer than usual'),
@@ -299,6 +301,7 @@ function jobSummary({ cluster, job, operation }, nodes, counts, now) {
     el('div.figures',
       figure(`${formatNumber(counts.done ?? 0)} of ${formatNumber(nodes.length)}`, 'done'),
       failed > 0 && figure(formatNumber(failed), 'failed'),
+      rebooted > 0 && operation !== 'reboot' && figure(formatNumber(rebooted), 'rebooted'),
       counts.skipped > 0 && figure(formatNumber(counts.skipped), 'skipped'),
       counts.deferred > 0 && figure(formatNumber(counts.deferred), 'deferred'),
       !isStandingStill && figure(formatDuration(now - Date.parse(job.began)), 'elapsed'),

@@ -76,6 +76,20 @@ func TestControllerUnderAnAliasDoesNotRebootItself(t *testing.T) {
 	}
 }
 
+// The controller may run in a container on the host, and would not survive the reboot.
+func TestHostThatSharesTheControllersKernelGetsNoConditionalReboot(t *testing.T) {
+	rig.Run(t, fakes.Layout{Standalone: 2}, func(t *testing.T, f *rig.Fixture) {
+		shareKernel(t, f)
+		addPatchAction(f.Site)
+		f.Spec = ncn.Spec{Actions: []ncn.Use{{Name: "patch"}}, RebootIf: ncn.RebootRequired}
+
+		err := f.Run(ncn.OpMaintain, "host1")
+
+		require.ErrorAs(t, err, new(*ncn.SelfTargetError))
+		require.Empty(t, f.Calls())
+	})
+}
+
 func TestRunThatMovesToItsOwnHostDoesNotRebootIt(t *testing.T) {
 	rig.Run(t, fakes.Layout{Standalone: 2}, func(t *testing.T, f *rig.Fixture) {
 		shareKernel(t, f)
