@@ -1,12 +1,14 @@
 package patching_test
 
 import (
+	"io"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/internal/test/rig"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
@@ -80,8 +82,13 @@ func TestMatchJobLeavesDecisionsToTheOperator(t *testing.T) {
 		rig.Subtest(t, name, twoHosts, func(t *testing.T, f *rig.Fixture) {
 			p := newPatchRun(f, "host1", "host2")
 			p.spec.Policy.Budget = rollout.Budget{Total: rollout.IntOrPercent{Count: tt.budget}}
-			p.addCheck(ncn.Return)
-			p.broken = tt.failing
+			p.addScript("announce", ncn.BeforeDisruption) // a host that fails there stays in service
+			p.handle("action.announce", func(m *fakes.Machine, _ io.Writer) error {
+				if m.Name() == tt.failing {
+					return &lifecycle.ExitError{Status: 1}
+				}
+				return nil
+			})
 			if tt.busy != "" {
 				f.Machine(tt.busy).SetShutdownInhibitor("backup")
 			}
