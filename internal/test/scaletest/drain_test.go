@@ -79,8 +79,8 @@ func TestProtectionAddsAtMostATenthToTheCallsOfADrain(t *testing.T) {
 	}
 }
 
-// countDryRunReads previews the reboot of all workers. Besides the pods of addPods, each has a Job and
-// a Deployment of one replica.
+// countDryRunReads previews the reboot of all workers. Besides the pods of addPods, each has a Job
+// and a Deployment of one replica.
 func countDryRunReads(t *testing.T, workers int) (callsPerNode, podsPerNode float64) {
 	counted := newCountedSite(t, scenario{kubeadmSite, ncn.OpReboot}, workers)
 	counted.addPods(t)
