@@ -186,7 +186,8 @@ func (p *plugin) checkCFSIdle(ctx context.Context, t ncn.Task) error {
 // isConfiguredAfterBoot reports whether the run must wait for CFS after the boot. Like CSM's own
 // procedure, it does not wait for a rebuilt CSM 1.2 storage node.
 func (p *plugin) isConfiguredAfterBoot(ctx context.Context, t ncn.Task) (bool, error) {
-	isRebuilt := t.Op != ncn.OpReboot || t.Outline.Erases
+	isRestart := t.Op == ncn.OpReboot || t.Op == ncn.OpMaintain
+	isRebuilt := !isRestart || t.Outline.Erases
 	if t.Node.Role != lifecycle.Storage || !isRebuilt || t.Spec.Configuration != "" || p.BSS == nil {
 		return true, nil
 	}
@@ -336,6 +337,15 @@ func (p *plugin) waitUntilConfigured(t ncn.Task) []lifecycle.Step {
 		lifecycle.Step{
 			Summary: "wait until " + t.Node.Name + " is configured",
 			Help:    "Check the CFS session log, and configure the node again.",
+			// A maintenance may not have needed its reboot. No state reporter then enables the
+			// component, so the last step of earlyCFSDisabling does.
+			Done: func(ctx context.Context) (bool, error) {
+				mayHaveSkippedBoot := t.Op == ncn.OpMaintain && t.Outline.Boots
+				if !mayHaveSkippedBoot || lifecycle.InDryRun(ctx) {
+					return false, nil
+				}
+				return t.IsUnchanged(ctx)
+			},
 		},
 		func(ctx context.Context) (bool, string, error) {
 			component, err := p.readComponent(ctx, t.Node)
