@@ -57,7 +57,7 @@ func (d *drainer) startHolds(ctx context.Context) error {
 // never holds the drain again, so the budgets do not all have to allow a disruption at the same
 // moment.
 func (d *drainer) updateHolds(ctx context.Context) error {
-	if d.hasProtectedPods() { // they have appeared or been marked since awaitProtectedPods
+	if slices.ContainsFunc(d.order, d.mayLoseWork) { // a Job can use up its retries while its pod is held
 		if err := d.updateProtections(ctx); err != nil && ctx.Err() == nil {
 			return err
 		}

@@ -607,3 +607,26 @@ func TestAPICallsOfADrainOf110Pods(t *testing.T) {
 		})
 	}
 }
+
+func TestJobThatUsesUpItsRetriesDuringAMoveIsNotEvicted(t *testing.T) {
+	runShop(t, func(t *testing.T, s shop) {
+		s.addWeb(func(w *deployment) { w.StartTime = 3 * time.Minute })
+		s.addWebBudget(budget{MinAvailable: "1"})
+		s.k8s.AddJob(memkube.Job{
+			Namespace: "lab", Name: "report", On: []string{"worker1", "worker2"}, BackoffLimit: new(1),
+			Takes: 10 * time.Minute,
+		})
+		pods := s.k8s.Pods()
+		isOther := func(p kube.Pod) bool { return p.Namespace == "lab" && p.Node == "worker2" }
+		other := pods[slices.IndexFunc(pods, isOther)]
+		time.AfterFunc(time.Minute, func() {
+			if err := s.Kube().DeletePod(t.Context(), other.Ref(), nil); err != nil {
+				t.Error(err)
+			}
+		})
+
+		require.NoError(t, s.drain(startFirst, kube.HoldWhileBlocked()))
+
+		require.False(t, s.k8s.JobStatus("lab", "report").HasFailed)
+	})
+}
