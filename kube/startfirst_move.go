@@ -121,9 +121,10 @@ func (d *drainer) startReplacements(ctx context.Context) error {
 }
 
 // beginMove limits the wait, so that the drain has time left to evict the pod if the move fails.
+// The wait for protected pods does not shorten it: a timeout is better than an avoidable outage.
 func (d *drainer) beginMove(ctx context.Context, eviction *podEviction, m *move) {
 	end, _ := ctx.Deadline()
-	left := time.Until(end)
+	left := time.Until(end) + d.waitedForWork
 	grace := *cmp.Or(d.policy.gracePeriodOverride(), &m.pod.GracePeriod)
 	m.limit = min(time.Duration(d.policy.StartFirst), max(left-grace-extraGrace, left/2))
 	m.began = time.Now()

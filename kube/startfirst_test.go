@@ -630,3 +630,29 @@ func TestJobThatUsesUpItsRetriesDuringAMoveIsNotEvicted(t *testing.T) {
 		require.False(t, s.k8s.JobStatus("lab", "report").HasFailed)
 	})
 }
+
+func TestWaitForAJobDoesNotCutAMoveShort(t *testing.T) {
+	tests := map[string]struct {
+		jobTakes time.Duration // of the drain's 15 minutes
+		want     error
+	}{
+		"the move still fits": {jobTakes: 13*time.Minute + 20*time.Second},
+		"no time is left":     {jobTakes: 14*time.Minute + 30*time.Second, want: lifecycle.Timeout},
+	}
+
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			runShop(t, func(t *testing.T, s shop) {
+				s.addWeb(func(w *deployment) { w.StartTime = time.Minute })
+				s.k8s.AddJob(memkube.Job{
+					Namespace: "lab", Name: "report", On: []string{"worker1"}, BackoffLimit: new(0), Takes: tt.jobTakes,
+				})
+
+				hasOutage := s.hasOutage(func() { require.ErrorIs(t, s.drain(startFirst), tt.want) })
+
+				require.False(t, hasOutage)
+				require.Len(t, s.pods("web"), 1)
+			})
+		})
+	}
+}
