@@ -144,6 +144,10 @@ func TestDrainWaitsIfAnEvictionWouldFailAJob(t *testing.T) {
 				"status": {"failed": 5, "terminating": 1}}`,
 			want: waits,
 		},
+		"only stopped pods are replaced": {
+			job:  `{"spec": {"podReplacementPolicy": "Failed"}, "status": {"failed": 5, "terminating": 1}}`,
+			want: waits,
+		},
 
 		"disruptions are ignored":    {job: withRules(0, ignore), want: drains},
 		"disruptions are counted":    {job: withRules(0, onDisruption("Count"), ignore), want: waits},
