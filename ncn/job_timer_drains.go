@@ -25,6 +25,8 @@ type blockedDrain struct {
 	Ended   time.Time `json:"ended"`
 	Budgets []string  `json:"budgets,omitempty"` // NAMESPACE/NAME
 	Pods    []string  `json:"pods,omitempty"`    // UIDs of the pods that remained for other reasons
+	// WasProtected is true if the drain timed out waiting for Pods to finish their work.
+	WasProtected bool `json:"wasProtected,omitempty"`
 	// AfterEvictions is true if the pods had left, but the node did not become ready to go down.
 	AfterEvictions bool `json:"afterEvictions,omitempty"`
 }
@@ -38,6 +40,7 @@ func newBlockedDrain(h job.HostStatus) blockedDrain {
 	}
 
 	hasTimedOut := errors.Is(h.Err(), kubenode.ErrDrainTimedOut) // an interrupted drain lists ordinary pods too
+	drain.WasProtected = hasTimedOut && errors.Is(h.Err(), kubenode.ErrDrainBlocked)
 	for _, blocker := range stuck.Blockers {
 		if len(blocker.Budgets) > 0 {
 			drain.Budgets = append(drain.Budgets, listBudgetNames(blocker.Pod, blocker.Budgets)...)
@@ -100,9 +103,10 @@ func (b batch) checkDrainIsWorthRetrying(ctx context.Context, p *planner) error 
 		}
 	}
 	for _, pod := range prediction.RemainingPods() {
-		if slices.Contains(earlier.Pods, pod.Pod.UID) {
+		isDone := earlier.WasProtected && !pod.Protected // a Job keeps its finished pods
+		if slices.Contains(earlier.Pods, pod.Pod.UID) && !isDone {
 			return lifecycle.Precondition.Errorf("%w: the last attempt timed out waiting for pod %s; "+
-				"the next attempt is after %s, or as soon as that pod is gone", errDrainStillBlocked,
+				"the next attempt is after %s, or as soon as that pod has ended", errDrainStillBlocked,
 				pod.Pod, nextAttempt)
 		}
 	}

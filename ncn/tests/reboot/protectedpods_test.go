@@ -238,3 +238,18 @@ func TestWaitForAJobCanBeCanceled(t *testing.T) {
 		cluster.AssertInService(t)
 	})
 }
+
+func TestTimerRetriesOnceTheJobHasFinished(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := newPlainCluster(t, kubeadmWithWorkers(3))
+		cluster.k8s.AddJob(memkube.Job{
+			Namespace: "lab", Name: "report", On: []string{"worker1"}, BackoffLimit: new(0), Takes: 90 * time.Minute,
+		})
+
+		err := cluster.runNight(cluster.newTimer("worker1"))
+
+		require.NoError(t, err)
+		require.Equal(t, []string{"worker1"}, cluster.listRebooted())
+		require.Equal(t, memkube.JobStatus{Succeeded: 1}, cluster.k8s.JobStatus("lab", "report"))
+	})
+}
