@@ -253,3 +253,20 @@ func TestTimerRetriesOnceTheJobHasFinished(t *testing.T) {
 		require.Equal(t, memkube.JobStatus{Succeeded: 1}, cluster.k8s.JobStatus("lab", "report"))
 	})
 }
+
+func TestMarkedServerDoesNotHoldUpANodeThatIsOff(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := fakes.NewCluster(t, fakes.Layout{Kubeadm: true, Masters: 1, Workers: 3})
+		cluster.Kubernetes().AddWorkload(memkube.Workload{
+			Kind: "StatefulSet", Namespace: "lab", Name: "notebook", Replicas: 1, On: []string{"worker2"},
+			EmptyDirs: []string{"work"}, Annotations: evictionMarks["safe-to-evict"],
+		})
+		cluster.Machine("worker2").PowerOff()
+		time.Sleep(time.Minute) // the node is unready, but Kubernetes has not yet given up on it
+
+		err := rig.NewJobService(cluster.Site()).Run(t.Context(), ncn.Spec{Op: ncn.OpDrain, Hosts: []string{"worker2"}})
+
+		require.NoError(t, err)
+		require.NotEqual(t, "worker2", findLabPod(t, cluster).Node)
+	})
+}
