@@ -187,6 +187,19 @@ func TestLentPodIsSettledAfterAKill(t *testing.T) {
 	}
 }
 
+func TestDrainWithNothingToEvictGivesALentPodBack(t *testing.T) {
+	runWithSingleReplica(t, memkube.Workload{}, func(t *testing.T, c startFirstCluster) {
+		c.killAfterLending(ncn.OpDrain)
+		time.Sleep(time.Hour)
+		skip := &ncn.DrainArgs{Default: kube.Rule{Action: kube.Skip}}
+		jobs := rig.NewJobService(c.fixture.SiteWithOtherJournal())
+
+		require.NoError(t, jobs.Run(t.Context(), ncn.Spec{Op: ncn.OpDrain, Hosts: []string{"worker1"}, Drain: skip}))
+
+		c.requireOnePodAndNoneLent("")
+	})
+}
+
 func TestLentPodIsGivenBackOnANodeThatStaysOutOfService(t *testing.T) {
 	runWithSingleReplica(t, memkube.Workload{}, func(t *testing.T, c startFirstCluster) {
 		c.fixture.AddFailingCheck(ncn.Return, "worker1")
