@@ -270,3 +270,18 @@ func TestMarkedServerDoesNotHoldUpANodeThatIsOff(t *testing.T) {
 		require.NotEqual(t, "worker2", findLabPod(t, cluster).Node)
 	})
 }
+
+func TestRuleForANamespaceAddsToTheSitesDefaultRule(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := fakes.NewCluster(t, rig.KubeadmLayout())
+		cluster.Kubernetes().AddPod(kube.Pod{Node: "worker2", Meta: kube.Meta{Namespace: "lab", Name: "debug"}})
+		site := cluster.Site()
+		site.Drain.Default.Unmanaged = true
+		request := &ncn.DrainArgs{Namespaces: map[string]kube.Rule{"lab": {Action: kube.Delete, Reason: "agreed"}}}
+
+		prediction, err := ncn.PredictDrain(t.Context(), site.Host("worker2"), ncn.Spec{Drain: request})
+
+		require.NoError(t, err)
+		require.Empty(t, prediction.RefusedPods(), "the site allows pods without a controller everywhere")
+	})
+}
