@@ -264,6 +264,13 @@ func (c *Collector) listFailedSoaks(ctx context.Context) (gauges []prometheus.Me
 }
 
 func (c *Collector) countLentPods(ctx context.Context) (gauges []prometheus.Metric, err error) {
+	// A list of all pods is expensive, and a request that has lent one still holds its node's lock.
+	if c.site.Drain.StartFirst == 0 {
+		if locks, err := c.site.MaintenanceLocks(ctx); err == nil && len(locks) == 0 {
+			return nil, nil
+		}
+	}
+
 	pods, err := c.site.LentPods(ctx)
 	counts := map[[2]string]int{}
 	for _, p := range pods {
