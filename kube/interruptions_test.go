@@ -124,8 +124,8 @@ func TestPredictWhetherStartFirstPreventsAnOutage(t *testing.T) {
 				}
 				api := &objectsAPI{stubAPI: newStubAPI().addPods(newReplica("api-0", "a")), err: tt.readErr}
 				api.objects = map[string]kube.Object{
-					"replicasets/api-a": {Meta: kube.Meta{Owners: []kube.Owner{owner}}, JSON: []byte(`{}`)},
-					"deployments/api": {JSON: []byte(`{"spec": {"replicas": 1, "strategy": ` + tt.strategy + `,
+					"deployments/api": {JSON: []byte(`{"spec": {"strategy": ` + tt.strategy + `}}`)},
+					"replicasets/api-a": {Meta: kube.Meta{Owners: []kube.Owner{owner}}, JSON: []byte(`{"spec": {
 						"selector": {"matchLabels": {"app": "api"}},
 						"template": {"spec": {"containers": [{"readinessProbe": {}}]}}}}`)},
 				}
