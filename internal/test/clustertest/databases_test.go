@@ -33,7 +33,7 @@ func TestDatabases(t *testing.T) {
 	undeclared := strings.Replace(readFile(t, "testdata/reinstall-site.yaml"), "/etc/site", paths, 1)
 	l.writeFile(t, "undeclared.yaml", undeclared)
 	declared := strings.Replace(undeclared, "archive:\n", "archive:\n"+services, 1)
-	l.setUpSite(t, declared+readGuideBlock(t, "backups.md", "actions:"))
+	l.setUpSite(t, declared+readCodeBlock(t, "../../../docs/guides/backups.md", "actions:"))
 	l.fillDatabases(t)
 
 	runOrStop(t, "undeclared", l.refuseUndeclaredDatabases)

@@ -20,7 +20,7 @@ import (
 )
 
 const (
-	// balancerRoot is the directory in which HAProxy and the guide's script run, with chroot.
+	// balancerRoot is the directory in which HAProxy and the example's script run, with chroot.
 	balancerRoot = "lb"
 	poolScript   = "/usr/local/sbin/haproxy-pool"
 	adminSocket  = "/run/haproxy/admin.sock"
@@ -64,8 +64,8 @@ func (p webPool) installBalancer(t *testing.T) {
 	const config = balancerRoot + "/etc/haproxy/haproxy.cfg"
 	p.writeFile(t, config,
 		readFile(t, p.filePath(config))+readFile(t, "testdata/haproxy.cfg")+
-			readGuideBlock(t, "standalone.md", "backend web"))
-	script := readGuideBlock(t, "standalone.md", "#!/bin/bash")
+			strings.ReplaceAll(readFile(t, exampleDir+"haproxy.cfg"), "server web", "server host"))
+	script := readFile(t, exampleDir+"haproxy-pool")
 	require.NoError(t, os.WriteFile(p.filePath(balancerRoot+poolScript), []byte(script), 0o755))
 
 	// Actions find the script here. Only the test's own mount namespace sees this directory.
@@ -74,19 +74,19 @@ func (p webPool) installBalancer(t *testing.T) {
 	require.NoError(t, os.WriteFile(poolScript, []byte(wrapper), 0o755))
 }
 
-// readGuideBlock returns a guide's only code block that starts with the given line.
-func readGuideBlock(t *testing.T, guide, firstLine string) string {
+// readCodeBlock returns a Markdown file's only code block that starts with the given line.
+func readCodeBlock(t *testing.T, path, firstLine string) string {
 	block := regexp.MustCompile("(?ms)^```\\w+\n(" + regexp.QuoteMeta(firstLine) + "\n.*?)^```$")
-	found := block.FindAllStringSubmatch(readFile(t, "../../../docs/guides/"+guide), -1)
+	found := block.FindAllStringSubmatch(readFile(t, path), -1)
 	require.Len(t, found, 1, "blocks that start with %q", firstLine)
 	return found[0][1]
 }
 
-// writeSite writes a site file with the guide's recipe, and with the action patch, which runs the
-// given script.
+// writeSite writes a site file with the example's recipe for HAProxy, and with the action patch,
+// which runs the given script.
 func (p webPool) writeSite(t *testing.T, script string) {
 	p.writeFile(t, "site.yaml", readFile(t, "testdata/standalone-site.yaml")+
-		"timeouts: {minReady: 2s, services: 4m}\n"+readGuideBlock(t, "standalone.md", "checks:")+
+		"timeouts: {minReady: 2s, services: 4m}\n"+renderBalancerRecipe(t)+
 		fmt.Sprintf("  - {name: patch, phase: drained, applies: on-request, run: %q}\n", script))
 }
 

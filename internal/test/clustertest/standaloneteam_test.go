@@ -53,7 +53,7 @@ func (p teamPool) takeTurns(t *testing.T) {
 	require.Empty(t, p.runAs(t, "root", "find /srv/web/journal ! -group web-ops -o ! -perm -g+rw -o -perm /o+rwx"))
 }
 
-// startTeamPool follows the guide's sections on sharing a pool and on HAProxy.
+// startTeamPool follows the example's instructions for sharing a site.
 func (p webPool) startTeamPool(t *testing.T) teamPool {
 	team := teamPool{webPool: p, controller: p.startController(t)}
 	team.balancer = team.controller.Addr
@@ -66,14 +66,14 @@ func (p webPool) startTeamPool(t *testing.T) teamPool {
 	const site = "controller/home/alice/site.yaml"
 	p.writeFile(t, site, readFile(t, p.filePath(site))+
 		"settle: 200ms\npoll: 500ms\ntimeouts: {minReady: 2s}\nnotify: {run: 'true'}\n"+
-		readGuideBlock(t, "standalone.md", "checks:"))
+		renderBalancerRecipe(t))
 
 	for _, firstLine := range []string{
 		"groupadd web-ops",
 		`sed -i 's|^User=root|User=web-timer|; s|/etc/ncnctl/site.yaml|/srv/web/site.yaml|' \`,
 		"install -d -m 2770 -g haproxy /var/lib/haproxy-pool",
 	} {
-		p.runAsRoot(t, team.controller, readGuideBlock(t, "standalone.md", firstLine))
+		p.runAsRoot(t, team.controller, readCodeBlock(t, exampleDir+"README.md", firstLine))
 	}
 	team.authorize(t, "web-timer")
 	team.authorize(t, "root") // so that only the journal refuses root
