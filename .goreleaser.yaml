@@ -43,6 +43,9 @@ archives:
       - {src: "internal/test/clustertest/{kernel-parameters,containerd.toml}", info: *text}
       - {src: internal/test/clustertest/reinstall-etc, info: *text}
       - {src: "examples/{reboot,repair,upgrade}/main*.go", info: *text} # the programs that the SDK guides explain
+      - {src: "examples/{kubeadm,nightly,patch-run}/site.yaml", info: *text}
+      - {src: "examples/patch-run/{README.md,freezes,haproxy.cfg}", info: *text}
+      - {src: "examples/patch-run/{alertmanager-hook,haproxy-pool,no-freeze}", info: {owner: root, group: root, mode: 0755}}
       - {src: "cmd/{ncnctl,lifecycle-server}/deploy/*", dst: deploy, strip_parent: true, info: *text}
       - {src: "kube/kubeclient/*.yaml", dst: deploy, strip_parent: true, info: *text}
 

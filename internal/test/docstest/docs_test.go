@@ -49,7 +49,7 @@ type page struct{ path, text string }
 
 func readPages(t *testing.T) (pages []page) {
 	t.Helper()
-	for _, pattern := range []string{"*.md", "docs/*.md", "docs/*/*.md", "examples/*.md"} {
+	for _, pattern := range []string{"*.md", "docs/*.md", "docs/*/*.md", "examples/*.md", "examples/*/*.md"} {
 		paths, err := filepath.Glob(root + pattern)
 		require.NoError(t, err)
 		require.NotEmpty(t, paths)

@@ -32,6 +32,7 @@ func TestArchiveHasWhatTheGuidesNeed(t *testing.T) {
 		git checkout --quiet .
 		MAKEFLAGS= make release PLATFORMS=` + runtime.GOOS + "/" + runtime.GOARCH)
 	docs := strings.Fields(u.run("find docs -type f"))
+	sites := strings.Fields(u.run("find examples/kubeadm examples/nightly examples/patch-run -type f"))
 	imageRecipe := strings.Fields(u.run(`recipe=internal/test/clustertest
 		find $recipe/{reinstall,common,guest}.sh $recipe/{kernel-parameters,containerd.toml,reinstall-etc} -type f`))
 
@@ -41,7 +42,7 @@ func TestArchiveHasWhatTheGuidesNeed(t *testing.T) {
 	u.run("tar -xzf " + name + ".tar.gz")
 
 	u.dir = filepath.Join(u.dir, name)
-	want := slices.Concat(docs, imageRecipe, []string{
+	want := slices.Concat(docs, sites, imageRecipe, []string{
 		"ncnctl", "lab", "lifecycle-server",
 		"README.md", "CHANGELOG.md", "SECURITY.md", "CONTRIBUTING.md", "LICENSE", "THIRD_PARTY_LICENSES",
 		"deploy/ncnctl-nightly.service", "deploy/ncnctl-nightly.timer", "deploy/lifecycle.service",
