@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"time"
 
 	"github.com/ncnkit/lifecycle"
 )
@@ -41,6 +42,20 @@ func kindIndexFileName(summary RunSummary) string {
 }
 
 func runIDFromIndexFile(entry string) string { return entry[min(len(entry), len(entryTimeLayout)):] }
+
+// parseKindIndex returns the time of each run's entry. It is zero for a run with several entries.
+func parseKindIndex(entries []string) map[string]time.Time {
+	beganOf := make(map[string]time.Time, len(entries))
+	for _, entry := range entries {
+		run := runIDFromIndexFile(entry)
+		began, _ := time.Parse(entryTimeLayout, strings.TrimSuffix(entry, run))
+		if _, isRepeated := beganOf[run]; isRepeated {
+			began = time.Time{}
+		}
+		beganOf[run] = began
+	}
+	return beganOf
+}
 
 // isIndexFileOfRun distinguishes a run's entry from a stale entry of an earlier run with the same
 // ID. Without a readable first record, only the ID is compared.

@@ -49,8 +49,8 @@ type Journal interface {
 
 	// Find returns the runs that match q, newest first: by the time of the first record, and then
 	// by ID. With a Target, the runs that locked the target are ordered by epoch instead, because
-	// clocks can be wrong. Find sees every Append that has returned, so it must not be served from
-	// a cache. A corrupt run is part of the result, not an error: see [RunSummary.Err].
+	// clocks can be wrong. Find sees every Append that has returned, even that of another process.
+	// A corrupt run is part of the result, not an error: see [RunSummary.Err].
 	Find(ctx context.Context, q Query) ([]RunSummary, error)
 	// Remove deletes an ended run and its requests, which frees its ID. It returns Conflict if the
 	// run has an owner or has changed since Find returned h, and Precondition if the run is open.

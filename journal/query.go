@@ -28,13 +28,16 @@ func JobOfRun(run, target string) (job string, ok bool) {
 }
 
 // Query selects runs for [Journal.Find]. A run must match every field that is set. The zero Query
-// selects all runs, and is the only one whose cost grows with the size of the journal.
+// selects all runs.
 type Query struct {
 	// Target matches the plan's target, even for read-only runs.
 	Target string
 	// Kind matches the plan's kind. A Kind that ends in "/" is a prefix: [JobKindPrefix] selects
 	// all jobs.
 	Kind string
+	// ExceptKinds lists kinds, separated by spaces, that the caller has no use for. With a Target,
+	// it saves reading their runs. It is a hint: a journal may still return such runs.
+	ExceptKinds string
 	// Open selects the runs that have not ended.
 	Open bool
 	// Limit is the maximum number of results. Default: no limit. A negative Limit is
@@ -55,8 +58,8 @@ func (q Query) Check() error {
 	return nil
 }
 
-// Matches reports whether the run matches the query's Target, Kind and Open. A run whose plan
-// cannot be read matches any Target and Kind.
+// Matches reports whether the run matches the query's Target, Kind, ExceptKinds and Open. A run
+// whose plan cannot be read matches any target and kind.
 func (q Query) Matches(h RunSummary) bool {
 	if q.Open && h.State != lifecycle.StateOpen {
 		return false
@@ -67,11 +70,19 @@ func (q Query) Matches(h RunSummary) bool {
 	if q.Target != "" && q.Target != h.Target {
 		return false
 	}
+	return q.matchesKind(h.Kind)
+}
 
-	if isPrefix := q.Kind == "" || strings.HasSuffix(q.Kind, "/"); isPrefix {
-		return strings.HasPrefix(h.Kind, q.Kind)
+func (q Query) matchesKind(kind string) bool {
+	for unwanted := range strings.FieldsSeq(q.ExceptKinds) {
+		if kind == unwanted {
+			return false
+		}
 	}
-	return q.Kind == h.Kind
+	if isPrefix := q.Kind == "" || strings.HasSuffix(q.Kind, "/"); isPrefix {
+		return strings.HasPrefix(kind, q.Kind)
+	}
+	return q.Kind == kind
 }
 
 // RunSummary is the summary of a run that [Journal.Find] returns.

@@ -3,8 +3,10 @@ package etcdjournal
 import (
 	"cmp"
 	"context"
+	"math"
 	"slices"
 
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/ncnkit/lifecycle"
@@ -48,17 +50,60 @@ func (j *Journal) findRuns(ctx context.Context, q journal.Query) ([]journal.RunS
 		return j.scanIndex(ctx, index, newestFirstSortKey(after)+"\x00", q.Limit)
 	}
 
-	index := j.keys.targetIndexPrefix(q.Target)
-	if q.Open {
-		index = j.keys.openRunKey("")
+	if !q.Open {
+		var page []journal.RunSummary
+		err := j.withRetry(ctx, func(ctx context.Context, c *clientv3.Client) (err error) {
+			page, err = j.findByTarget(ctx, c, q, after)
+			return err
+		})
+		return page, err
 	}
-	summaries, err := j.scanIndex(ctx, index, "", 0)
+
+	summaries, err := j.scanIndex(ctx, j.keys.openRunKey(""), "", 0)
+	if err != nil {
+		return nil, err
+	}
+	return q.Page(keepMatches(summaries, q), after), nil
+}
+
+func keepMatches(summaries []journal.RunSummary, q journal.Query) []journal.RunSummary {
+	return slices.DeleteFunc(summaries, func(h journal.RunSummary) bool { return !q.Matches(h) })
+}
+
+// findByTarget decodes only the summaries that the query needs, because decoding takes far longer
+// than fetching.
+func (j *Journal) findByTarget(
+	ctx context.Context, c *clientv3.Client, q journal.Query, after journal.RunSummary,
+) ([]journal.RunSummary, error) {
+	index := j.keys.targetIndexPrefix(q.Target)
+	resp, err := c.Txn(ctx).
+		Then(clientv3.OpGet(index, clientv3.WithPrefix()), clientv3.OpGet(j.keys.lastLeaseKey(q.Target))).Commit()
 	if err != nil {
 		return nil, err
 	}
 
-	summaries = slices.DeleteFunc(summaries, func(h journal.RunSummary) bool { return !q.Matches(h) })
-	return q.Page(summaries, after), nil
+	lastEpoch := int64(math.MaxInt64)
+	for _, kv := range resp.Responses[1].GetResponseRange().GetKvs() {
+		if target := (storedTarget{}); decodeValue(kv, &target) == nil { // Acquire reports a damaged key
+			lastEpoch = target.Last.Epoch
+		}
+	}
+
+	kvs := resp.Responses[0].GetResponseRange().GetKvs()
+	outlines := make([]journal.RunSummary, len(kvs))
+	kvOf := make(map[string]*mvccpb.KeyValue, len(kvs))
+	for i, kv := range kvs {
+		outlines[i] = outlineOf(string(kv.Key[len(index):]), kv.Value)
+		kvOf[outlines[i].Run] = kv
+	}
+	return q.PageFromOutlines(outlines, after, lastEpoch, func(runs []string) ([]journal.RunSummary, error) {
+		summaries := make([]journal.RunSummary, len(runs))
+		for i, run := range runs {
+			summaries[i] = decodeSummary(kvOf[run])
+		}
+		err := j.refreshOpenRunSummaries(ctx, c, summaries, resp.Header.Revision)
+		return keepMatches(summaries, q), err
+	})
 }
 
 // scanIndex returns the summaries of an index, from the key index+from on. A limit of 0 means all.

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"path"
+	"time"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
@@ -107,6 +108,24 @@ func decodeSummary(kv *mvccpb.KeyValue) journal.RunSummary {
 		return journal.RunSummary{Run: path.Base(string(kv.Key)), State: lifecycle.StateOpen, Err: err}
 	}
 	return stored.Head
+}
+
+// outlineOf picks Kind and Began from a stored summary without decoding it. Both are zero if the
+// value has an unexpected form.
+func outlineOf(run string, value []byte) journal.RunSummary {
+	field := func(start string) []byte {
+		_, rest, _ := bytes.Cut(value, []byte(start)) // quotes within a string are escaped
+		text, _, _ := bytes.Cut(rest, []byte(`"`))
+		return text
+	}
+
+	var began time.Time
+	kind := field(`,"Kind":"`)
+	isPlain := bytes.HasPrefix(value, []byte(`{"v":1,`)) && !bytes.ContainsRune(kind, '\\')
+	if !isPlain || began.UnmarshalText(field(`,"Began":"`)) != nil {
+		return journal.RunSummary{Run: run}
+	}
+	return journal.RunSummary{Run: run, Kind: string(kind), Began: began}
 }
 
 func corruptionError(kv *mvccpb.KeyValue, format string, args ...any) error {

@@ -46,6 +46,7 @@ func (s *journalSuite) testFindFilters() {
 	s.expectFindReturns(other, journal.Query{Target: target}, "boot", "wipe-1")
 	s.expectFindReturns(other, journal.Query{Target: target, Open: true}, "boot")
 	s.expectFindReturns(other, journal.Query{Target: target, Kind: "wipe"}, "wipe-1")
+	s.expectFindReturns(other, journal.Query{Target: target, Limit: 1, ExceptKinds: "wipe b"}, "boot")
 	s.expectFindReturns(other, journal.Query{Target: "../unknown"})
 	s.expectFindReturns(other, journal.Query{Open: true}, "boot", "job-ab")
 	s.expectFindReturns(other, journal.Query{Kind: "wipe"}, "wipe-2", "wipe-1")
@@ -60,6 +61,7 @@ func (s *journalSuite) testFindOrdersByEpoch() {
 	j := s.store.Open()
 	s.writeFinishedRun(j, target, "first", planRecordAt(2, target, "test"))
 	s.writeFinishedRun(j, target, "second", planRecordAt(1, target, "test")) // the clock was set back
+	s.expectFindReturns(j, journal.Query{Target: target, Limit: 1}, "second")
 	reader := planRecordAt(3, target, "test")
 	reader.Plan.ReadOnly = true
 	reader.Plan.Lock = "reader-1"
