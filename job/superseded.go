@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/runquery"
 	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/journal"
 )
@@ -87,7 +88,7 @@ func (s Status) includesWorkOf(earlier Status) bool {
 // findLaterRestart returns a job that has disrupted host and returned it to service after the given
 // job ended, or "" if none is known.
 func (s *Service) findLaterRestart(ctx context.Context, ended Status, host string) string {
-	heads, _ := s.journal.Find(ctx, journal.Query{Target: host}) // without evidence, the advice stays
+	heads, _ := s.journal.Find(ctx, runquery.Changes(host)) // without evidence, the advice stays
 	returnsHost := func(step journal.StepStatus) bool { return stepid.IsReturn(step.ID) }
 	for _, head := range heads {
 		if head.State != lifecycle.StateDone || head.Began.Before(ended.Updated) {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/runquery"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -217,7 +218,7 @@ func readOrder(ctx context.Context, j orderReader, run string) (*order, error) {
 
 // readNewestOrder returns the newest order of a node, or the zero order.
 func readNewestOrder(ctx context.Context, j orderReader, node string) (*order, error) {
-	runs, err := j.Find(ctx, journal.Query{Target: node})
+	runs, err := j.Find(ctx, runquery.Changes(node))
 	if err != nil {
 		return nil, err
 	}

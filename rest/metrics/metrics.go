@@ -23,6 +23,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/runquery"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -31,6 +32,9 @@ import (
 const (
 	maxAge      = 15 * time.Second // bounds the work that scrapes can cause
 	readTimeout = 8 * time.Second  // below Prometheus's default scrape timeout of 10 s
+
+	// maxTimerPeriod is the time after which a timer has tried again the nodes that were skipped.
+	maxTimerPeriod = 32 * 24 * time.Hour
 )
 
 var (
@@ -67,6 +71,9 @@ type Collector struct {
 	gauges     []prometheus.Metric
 	lastRead   time.Time
 	timerOfJob map[string]string // job ID -> timer name, or "" if no timer started the job
+
+	// harmlessJobs has the end times of failed jobs without a node that needs attention, by job ID.
+	harmlessJobs map[string]time.Time
 }
 
 // New returns a collector for a site and its jobs. The site must have an inventory and a journal.
@@ -231,6 +238,14 @@ func (c *Collector) listWaitingNodes(ctx context.Context) (gauges []prometheus.M
 		c.timerOfJob = map[string]string{}
 	}
 
+	// A job that is done matters only while it is recent, or if it supersedes an unfinished job.
+	for _, oldest := range slices.Backward(heads) {
+		if oldest.State != lifecycle.StateDone || time.Since(oldest.Ended) < maxTimerPeriod {
+			break
+		}
+		heads = heads[:len(heads)-1]
+	}
+
 	isListed := map[string]bool{"": true}
 	for _, head := range heads {
 		if timer, isKnown := c.timerOfJob[head.Run]; isKnown && isListed[timer] {
@@ -337,17 +352,28 @@ func (c *Collector) listManagementAndStuckHosts(ctx context.Context) (map[string
 	}
 
 	heads, err := c.site.Journal.Find(ctx, journal.Query{Kind: journal.JobKindPrefix})
+	harmless := map[string]time.Time{}
+	defer func() { c.harmlessJobs = harmless }()
 	for _, head := range heads {
 		if head.State == lifecycle.StateDone {
 			continue
 		}
+		if ended, ok := c.harmlessJobs[head.Run]; ok && ended.Equal(head.Ended) {
+			harmless[head.Run] = ended
+			continue
+		}
+
 		j, err := c.jobs.Get(ctx, head.Run)
 		if err != nil && !errors.Is(err, lifecycle.NotFound) { // NotFound means that the job was deleted
 			return nil, err
 		}
+		if head.State != lifecycle.StateOpen {
+			harmless[head.Run] = head.Ended
+		}
 		for _, h := range j.Hosts {
 			if needsAttention(lifecycle.State(h.State)) {
 				hosts[h.Name] = true
+				delete(harmless, head.Run)
 			}
 		}
 	}
@@ -357,17 +383,8 @@ func (c *Collector) listManagementAndStuckHosts(ctx context.Context) (map[string
 // findLastMutatingRun returns a node's last run that may have changed it. Read-only and refused
 // runs are skipped, because they cannot have repaired the node.
 func (c *Collector) findLastMutatingRun(ctx context.Context, host string) (journal.RunSummary, error) {
-	query := journal.Query{Target: host, Limit: 4}
-	for {
-		heads, err := c.site.Journal.Find(ctx, query)
-		for _, h := range heads {
-			if !h.ReadOnly && h.State != lifecycle.StateRefused {
-				return h, h.Err
-			}
-			query.After = h.Run
-		}
-		if len(heads) < query.Limit {
-			return journal.RunSummary{}, err
-		}
-	}
+	last, err := runquery.FindLast(ctx, c.site.Journal, host, func(run journal.RunSummary) bool {
+		return run.State != lifecycle.StateRefused
+	})
+	return last, cmp.Or(err, last.Err)
 }
