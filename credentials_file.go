@@ -12,13 +12,22 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/ncnkit/lifecycle/internal/filecache"
 	"github.com/ncnkit/lifecycle/internal/textfile"
 )
 
 // maxCredentialsBytes limits the size of the file. A site has a few hundred BMCs.
 const maxCredentialsBytes = 1 << 20
 
-type credentialsFile struct{ path string }
+type credentialsFile struct {
+	path   string
+	parsed filecache.Cache[map[string]credentialEntry] // the file grows with the number of BMCs
+}
+
+type credentialEntry struct {
+	Credential
+	isAmbiguous bool // the file has different entries with this name
+}
 
 // NewCredentialsFile returns a [Credentials] backed by a JSON file:
 //
@@ -27,13 +36,13 @@ type credentialsFile struct{ path string }
 //		"bmc/x3000c0s7b0": {"username": "root", "password": "…"}
 //	}
 //
-// The file must be a regular file that only its owner can access (mode 0600 or stricter). It is
-// read on every lookup, so a new secret takes effect immediately. To update it, rename a new file
-// over it rather than writing in place.
+// The file must be a regular file that only its owner can access (mode 0600 or stricter). Every
+// lookup checks it for changes, so a new secret takes effect immediately. To update it, rename a
+// new file over it rather than writing in place.
 //
 // Lookup errors: NotFound, Precondition (other users can read the file, or it is not a regular
 // file), Invalid (the file is malformed), Denied, Unavailable.
-func NewCredentialsFile(path string) Credentials { return &credentialsFile{path} }
+func NewCredentialsFile(path string) Credentials { return &credentialsFile{path: path} }
 
 // Credential returns the named credential, or NotFound. It returns Precondition if other users can
 // read the file or it is not a regular file; NotFound, Denied or Unavailable if the file cannot be
@@ -48,39 +57,53 @@ func (c *credentialsFile) lookupCredential(ctx context.Context, name string) (Cr
 		return Credential{}, err
 	}
 
+	entries, err := c.parsed.Get(c.path, func() (map[string]credentialEntry, bool, error) {
+		entries, err := c.parseFile()
+		return entries, true, err
+	})
+	e := entries[name]
+	switch {
+	case err != nil:
+		return Credential{}, err
+	case e.Password.Reveal() == "":
+		return Credential{}, NotFound.Errorf("%s has no password for %q: add it", c.path, name)
+	case e.isAmbiguous:
+		return Credential{}, Invalid.Errorf("%s has different entries for %q: keep only one", c.path, name)
+	case strings.ContainsRune(e.Username+e.Password.Reveal(), utf8.RuneError): // a wrong password can lock the account
+		return Credential{}, Invalid.Errorf("%s has invalid characters in %q: save it as UTF-8", c.path, name)
+	}
+	return e.Credential, nil
+}
+
+func (c *credentialsFile) parseFile() (map[string]credentialEntry, error) {
 	data, err := c.readFile()
 	if err != nil {
-		return Credential{}, err
+		return nil, err
 	}
 
-	type entry struct {
+	type login struct {
 		Username string `json:"username"`
 		Password string `json:"password"`
 	}
-	var entries map[string]*entry
-	if err := json.Unmarshal(data, &entries); err != nil {
-		return Credential{}, Invalid.Errorf(
+	var last map[string]login
+	if err := json.Unmarshal(data, &last); err != nil {
+		return nil, Invalid.Errorf(
 			`%s is not of the form {"name":{"username":"…","password":"…"}} (%s): correct it`, c.path,
 			describeJSONErrorOffset(err))
 	}
 
-	e := entries[name]
-	if e == nil || e.Password == "" {
-		return Credential{}, NotFound.Errorf("%s has no password for %q: add it", c.path, name)
-	}
-	// json.Unmarshal has kept only the last entry with this name. It has also checked the syntax.
+	// json.Unmarshal has kept only the last entry with each name. It has also checked the syntax.
+	entries := map[string]credentialEntry{}
 	decoder := json.NewDecoder(bytes.NewReader(data))
 	for _, _ = decoder.Token(); decoder.More(); {
-		var other entry
+		var other login
 		key, _ := decoder.Token()
-		if err := decoder.Decode(&other); err != nil || key == name && other != *e {
-			return Credential{}, Invalid.Errorf("%s has different entries for %q: keep only one", c.path, name)
-		}
+		name, _ := key.(string)
+		differs := decoder.Decode(&other) != nil || other != last[name]
+		cred := Credential{Username: last[name].Username, Password: NewSecret(last[name].Password)}
+		entries[name] = credentialEntry{cred, differs || entries[name].isAmbiguous}
 	}
-	if strings.ContainsRune(e.Username+e.Password, utf8.RuneError) { // a wrong password can lock the account
-		return Credential{}, Invalid.Errorf("%s has invalid characters in %q: save it as UTF-8", c.path, name)
-	}
-	return Credential{Username: e.Username, Password: NewSecret(e.Password)}, nil
+	return entries, nil
 }
 
 // describeJSONErrorOffset reports where decoding failed. The decoder's own error is not used,
