@@ -102,7 +102,10 @@ func writeRunFile(ctx context.Context, source journal.Journal, run, dir string) 
 	if err != nil {
 		return err
 	}
+	return writeRecords(records, dir)
+}
 
+func writeRecords(records []journal.Record, dir string) error {
 	var text bytes.Buffer
 	for _, rec := range records {
 		line, err := json.Marshal(rec)
@@ -111,5 +114,5 @@ func writeRunFile(ctx context.Context, source journal.Journal, run, dir string) 
 		}
 		fmt.Fprintf(&text, "%08x %s\n", crc32.Checksum(line, crc32.MakeTable(crc32.Castagnoli)), line)
 	}
-	return os.WriteFile(filepath.Join(dir, "runs", run+".jsonl"), text.Bytes(), 0o600)
+	return os.WriteFile(filepath.Join(dir, "runs", records[0].Run+".jsonl"), text.Bytes(), 0o600)
 }
