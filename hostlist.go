@@ -12,13 +12,18 @@ import (
 // maxExpandedHosts bounds the memory that a mistyped range can take.
 const maxExpandedHosts = 100_000
 
+const maxNameLength = 253 // of a DNS name
+
+var errNameTooLong = fmt.Errorf("a name is too long: must have at most %d characters", maxNameLength)
+
 // ExpandHosts expands host lists into names, in the order given. The syntax is that of Slurm's
 // "scontrol show hostnames": "ncn-w[001-003,7],ncn-m001". A number is padded with zeros to the
 // width of the range's first number. A name may have several ranges; the last one varies fastest.
 // Commas and white space separate the names. Duplicates and case are kept, and names are not
 // checked: see [CheckName].
 //
-// A list without names, a malformed or descending range, and more than 100,000 names are [Invalid].
+// A list without names, a malformed or descending range, a name of more than 253 bytes, and more
+// than 100,000 names are [Invalid].
 func ExpandHosts(lists ...string) ([]string, error) {
 	var hosts []string
 	for _, list := range lists {
@@ -81,6 +86,9 @@ func expandHostPattern(pattern string, limit int) ([]string, error) {
 		var longer []string
 		for _, name := range names {
 			for _, number := range numbers {
+				if len(name)+len(text)+len(number) > maxNameLength {
+					return nil, errNameTooLong
+				}
 				longer = append(longer, name+text+number)
 			}
 		}
@@ -102,6 +110,9 @@ func expandNumberRanges(ranges string) (numbers []string, err error) {
 		last, highErr := strconv.ParseUint(high, 10, 32)
 		if lowErr != nil || highErr != nil || first > last {
 			return nil, fmt.Errorf("%.40q is not a range: use the form 001-003", part)
+		}
+		if len(low) > maxNameLength {
+			return nil, errNameTooLong
 		}
 		if uint64(len(numbers))+last-first >= maxExpandedHosts {
 			return nil, fmt.Errorf("there are more than %d names", maxExpandedHosts)

@@ -20,7 +20,8 @@ import (
 // Option configures [Service.Submit] and [Service.Run].
 type Option func(*submitRequest)
 
-// WithLabels sets the labels of a new job, by which [Service.List] can filter. Default: none.
+// WithLabels sets the labels of a new job, by which [Service.List] can filter: at most 100,
+// of up to 4 KiB each. Default: none.
 func WithLabels(labels map[string]string) Option { return func(r *submitRequest) { r.labels = labels } }
 
 // WithID gives the request an identity, which becomes the ID of its job. The call can then be
@@ -251,6 +252,9 @@ func (s *Service) continueEarlierJob(
 func (s *Service) submitNewJob(
 	ctx context.Context, kind Kind, req submitRequest,
 ) (id string, earlier *scheduler.Status, err error) {
+	if err := scheduler.CheckLabels(req.labels); err != nil {
+		return "", nil, err
+	}
 	r, refusal := s.buildRolloutForRequest(ctx, req)
 	if refusal != nil {
 		if earlier, err = s.findEarlierJob(ctx, kind, req); earlier != nil {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"io"
 	"os"
 	"path/filepath"
 	"sync"
@@ -195,7 +194,7 @@ func (d *Dir) openAndRepairRunFile(l *dirLease, last ownerInfo) error {
 	}
 	l.file = file
 
-	data, err := io.ReadAll(file)
+	data, err := readUntilDamage(file)
 	if err != nil {
 		return d.wrapIOError("nothing was started", err)
 	}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -68,7 +67,7 @@ func (d *Dir) lockRequestFile(ctx context.Context, run string) (file, error) {
 }
 
 func (d *Dir) writeRequest(file file, run string, line []byte) error {
-	data, err := io.ReadAll(file)
+	data, err := readUntilDamage(file)
 	if err != nil {
 		return d.wrapIOError("the request was not recorded", err)
 	}

@@ -2,6 +2,7 @@ package envelope
 
 import (
 	"bytes"
+	"fmt"
 	"io"
 	"slices"
 	"strconv"
@@ -19,12 +20,18 @@ type Filter struct {
 	held     []byte       // the end of the last write, if it may be the start of a marker
 	greeting output.Tail
 	status   []byte
+	dropped  int // bytes before and after the script's output
 }
+
+const maxLoginOutput = 4 << 20
+
+// ErrLoginOutput is the error of a [Filter] whose login keeps printing.
+var ErrLoginOutput = fmt.Errorf("the login printed more than %d MiB (see the user's startup files)", maxLoginOutput>>20)
 
 // NewFilter returns a Filter that writes the script's output to w.
 func (id ID) NewFilter(w io.Writer) *Filter { return &Filter{w: w, marker: []byte(id.Marker())} }
 
-// Write fails only if the underlying writer does.
+// Write fails if the underlying writer does, or with [ErrLoginOutput].
 func (f *Filter) Write(p []byte) (int, error) {
 	rest := p
 	if len(f.held) > 0 {
@@ -62,8 +69,14 @@ func (f *Filter) indexOfPartialMarker(p []byte) int {
 
 // route handles text that contains no marker.
 func (f *Filter) route(p []byte) (err error) {
-	switch markers := f.markers.Load(); {
+	markers := f.markers.Load()
+	if markers != 1 {
+		f.dropped += len(p)
+	}
+	switch {
 	case len(p) == 0:
+	case f.dropped > maxLoginOutput:
+		err = ErrLoginOutput
 	case markers == 0:
 		_, err = f.greeting.Write(p)
 	case markers == 1:

@@ -3,6 +3,7 @@ package textfile
 
 import (
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -19,9 +20,21 @@ func Decode(data []byte) []byte {
 	return text
 }
 
-// Read is [os.ReadFile] followed by [Decode].
+// MaxSize is the size of the largest file that [Read] accepts, in bytes.
+const MaxSize = 4 << 20
+
+// Read is [os.ReadFile] followed by [Decode], for a file of at most [MaxSize] bytes.
 func Read(path string) ([]byte, error) {
-	data, err := os.ReadFile(path)
+	file, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+
+	data, err := io.ReadAll(io.LimitReader(file, MaxSize+1))
+	if len(data) > MaxSize {
+		return nil, fmt.Errorf("%s is larger than %d MiB: check that it is the right file", path, MaxSize>>20)
+	}
 	return Decode(data), err
 }
 

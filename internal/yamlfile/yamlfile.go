@@ -18,7 +18,8 @@ import (
 )
 
 // Parse returns the file's document, which has no content if the file has none. Invalid syntax, a
-// tag and a second document with content are errors. An error gives the line, and quotes no value.
+// tag, a second document with content, and excessive nesting or aliases are errors. An error gives
+// the line, and quotes no value.
 func Parse(data []byte) (*yaml.Node, error) {
 	documents, err := parseDocuments(bytes.NewReader(data))
 	if err != nil {
@@ -32,6 +33,9 @@ func Parse(data []byte) (*yaml.Node, error) {
 		if root := document.Content[0]; root.Kind != yaml.ScalarNode || root.Value != "" {
 			return nil, fmt.Errorf(`line %d: "---" starts a second YAML document: remove this line`, document.Line)
 		}
+	}
+	if _, err := measureExpanded(documents[0], 0, 0); err != nil {
+		return nil, err
 	}
 	return documents[0], CheckTags(data, documents[0])
 }
@@ -90,6 +94,9 @@ var syntaxErrorPattern = regexp.MustCompile(`^yaml: line \d+: (.*)$`)
 // ExplainSyntaxError rewords an error of a YAML parser. Only the errors with a line are fixed
 // texts. The others may quote a value, and are left out.
 func ExplainSyntaxError(data []byte, err error) error {
+	if strings.Contains(err.Error(), "exceeded max depth") { // the parser's errors have no types
+		return errTooDeep
+	}
 	if m := syntaxErrorPattern.FindStringSubmatch(err.Error()); m != nil {
 		return fmt.Errorf("line %d: invalid YAML (%s): check the indentation, quotes and brackets near this line",
 			findInvalidLine(textfile.Decode(data)), m[1])
