@@ -23,17 +23,34 @@ func (r *Rollout) Preview(out ...lifecycle.Disruption) (rollout.Schedule, error)
 		return rollout.Schedule{}, lifecycle.Wrap(err, "")
 	}
 
+	return sim.run(), nil
+}
+
+// Width returns the largest number of hosts that would run at once, or 0 for an invalid rollout.
+func (r *Rollout) Width() int {
+	anyTime := *r
+	anyTime.Policy.Windows, anyTime.Policy.NotAfter = nil, time.Time{}
+	sim, err := anyTime.newSimulation(time.Now(), nil)
+	if err != nil {
+		return 0
+	}
+	sim.run()
+	return sim.width
+}
+
+func (s *simulation) run() rollout.Schedule {
 	for {
-		started, d := sim.startHosts()
+		started, d := s.startHosts()
+		s.width = max(s.width, len(started))
 		for _, host := range started {
-			sim.endHost(host)
+			s.endHost(host)
 		}
 		switch {
 		case len(started) > 0: // decide again at the same time
 		case d.Done || d.WaitUntil.IsZero() || isBlockedIndefinitely(d):
-			return sim.finishSchedule(d), nil
+			return s.finishSchedule(d)
 		default:
-			sim.now = d.WaitUntil
+			s.now = d.WaitUntil
 		}
 	}
 }
@@ -51,6 +68,7 @@ type simulation struct {
 	state    State
 	index    map[string]int
 	now      time.Time
+	width    int // the most hosts that have run at once
 
 	isOutAfterRun func(host string) bool // may be nil
 }
