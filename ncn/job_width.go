@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/base64"
 	"encoding/json"
+	"fmt"
 	"slices"
 
 	"github.com/ncnkit/lifecycle"
@@ -21,6 +22,8 @@ const (
 	maxWidth      = 80
 	maxTableLoad  = maxWidth * maxWidth * 4300 // nodes at once, times the table's bytes
 	maxTableBytes = 1 << 20                    // the limit of a ConfigMap
+
+	fewNodes = 20 // their workloads always fit, so the cluster need not be read
 )
 
 // checkWidth refuses a new job that would overload or overflow a lock table in Kubernetes.
@@ -44,7 +47,7 @@ func (b batch) checkWidth(ctx context.Context) error {
 
 	table, locks, err := b.estimateLockSizes(ctx, locked)
 	if err != nil {
-		return err
+		return fmt.Errorf("%w; try again, or set --max-concurrent (maxConcurrent) to at most %d", err, fewNodes)
 	}
 	for fitting, size := range locks[:min(locked, len(locks))] {
 		table += size
@@ -65,10 +68,7 @@ func (b batch) checkWidth(ctx context.Context) error {
 // estimateLockSizes returns the bytes that the lock table has now, and those that each node would
 // add, largest first.
 func (b batch) estimateLockSizes(ctx context.Context, locked int) (table int, locks []int, _ error) {
-	const (
-		fixedBytes = 700 // a lock and a reservation, without workloads and pending items
-		fewNodes   = 20  // their workloads always fit, so the cluster need not be read
-	)
+	const fixedBytes = 700 // a lock and a reservation, without workloads and pending items
 	base := fixedBytes
 	for _, s := range slices.Concat(b.selection.Actions, b.selection.Checks, b.selection.Platform) {
 		item, _ := json.Marshal(s.asPendingItem()) // plain data
@@ -83,7 +83,7 @@ func (b batch) estimateLockSizes(ctx context.Context, locked int) (table int, lo
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
 	current, err := disruption.Read(ctx, b.site.Kube)
-	if err != nil {
+	if err != nil && b.spec.Op.inheritsPending() { // a power-on must work while Kubernetes is down
 		return 0, nil, err
 	}
 	current.Locks = slices.DeleteFunc(current.Locks, func(l disruption.Lock) bool {

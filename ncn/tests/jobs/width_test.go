@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -201,5 +202,25 @@ func TestLocksOfOtherJobsCountTowardTheOverflow(t *testing.T) {
 		_, err := f.Jobs().Submit(t.Context(), spec)
 
 		require.ErrorContains(t, err, "would run 30 nodes at once")
+	})
+}
+
+func TestWideJobWhileKubernetesIsDown(t *testing.T) {
+	submit := func(t *testing.T, f *rig.Fixture, op ncn.Op) error {
+		f.Kubernetes().StopAPIServer(time.Hour)
+		spec := ncn.Spec{Op: op, Hosts: numberedHosts("worker", 21), Policy: rollout.Policy{MaxConcurrent: 21}}
+		_, err := f.Jobs().Submit(t.Context(), spec)
+		return err
+	}
+	layout := fakes.Layout{Kubeadm: true, Masters: 1, Workers: 21}
+
+	rig.Subtest(t, "a cold start needs no lock table", layout, func(t *testing.T, f *rig.Fixture) {
+		require.NoError(t, submit(t, f, ncn.OpPowerOn))
+	})
+	rig.Subtest(t, "a reboot names the width that needs no estimate", layout, func(t *testing.T, f *rig.Fixture) {
+		err := submit(t, f, ncn.OpReboot)
+
+		require.ErrorIs(t, err, lifecycle.Unavailable)
+		require.ErrorContains(t, err, "--max-concurrent (maxConcurrent) to at most 20")
 	})
 }
