@@ -76,20 +76,23 @@ func (j *Journal) findByTarget(
 	ctx context.Context, c *clientv3.Client, q journal.Query, after journal.RunSummary,
 ) ([]journal.RunSummary, error) {
 	index := j.keys.targetIndexPrefix(q.Target)
-	resp, err := c.Txn(ctx).
-		Then(clientv3.OpGet(index, clientv3.WithPrefix()), clientv3.OpGet(j.keys.lastLeaseKey(q.Target))).Commit()
+	resp, err := c.Get(ctx, index, clientv3.WithPrefix()) // no transaction: see getWithRetry
+	if err != nil {
+		return nil, err
+	}
+	lastLease, err := c.Get(ctx, j.keys.lastLeaseKey(q.Target), clientv3.WithRev(resp.Header.Revision))
 	if err != nil {
 		return nil, err
 	}
 
 	lastEpoch := int64(math.MaxInt64)
-	for _, kv := range resp.Responses[1].GetResponseRange().GetKvs() {
+	for _, kv := range lastLease.Kvs {
 		if target := (storedTarget{}); decodeValue(kv, &target) == nil { // Acquire reports a damaged key
 			lastEpoch = target.Last.Epoch
 		}
 	}
 
-	kvs := resp.Responses[0].GetResponseRange().GetKvs()
+	kvs := resp.Kvs
 	outlines := make([]journal.RunSummary, len(kvs))
 	kvOf := make(map[string]*mvccpb.KeyValue, len(kvs))
 	for i, kv := range kvs {

@@ -495,9 +495,11 @@ func testFullQuota(t *testing.T, e *etcdNodes) {
 	require.ErrorIs(t, err, lifecycle.Unavailable)
 
 	require.Greater(t, countRecords(t, j, "r1"), 10, "reading still works")
-	heads, err := j.Find(ctx, journal.Query{})
-	require.NoError(t, err)
-	require.Len(t, heads, 1)
+	for _, q := range []journal.Query{{}, {Target: "r1"}} { // etcd 3.4 refuses transactions that only read
+		heads, err := j.Find(ctx, q)
+		require.NoError(t, err)
+		require.Len(t, heads, 1)
+	}
 
 	size, quota, err := j.SizeAndQuota(ctx)
 	require.ErrorAs(t, err, new(*journal.OutageError))
