@@ -65,6 +65,18 @@ func TestReadyzPassesWhileAnotherServerProbes(t *testing.T) {
 	srv.expect(t, http.StatusOK, "GET /readyz", "")
 }
 
+func TestReadyzMeetsTheKubeletsTimeoutAfterAnotherClient(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		srv := newEmbeddedServer(t, fakes.Layout{Workers: 1})
+		srv.expect(t, http.StatusOK, "GET /readyz", "")
+		began := time.Now()
+
+		srv.expect(t, http.StatusOK, "GET /readyz", "")
+
+		require.Less(t, time.Since(began), time.Second/2, "the default is 1 s, and a real write takes time too")
+	})
+}
+
 type leaseCounter struct {
 	journal.Journal
 	leases atomic.Int64

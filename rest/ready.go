@@ -10,8 +10,12 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
+// probeGap is the least time between two probes. A request may have to wait that long, and the
+// kubelet by default gives up after a second.
+const probeGap = 250 * time.Millisecond
+
 // journalProbe tests whether a journal can be written. /readyz needs no token, so concurrent
-// requests share a probe, and probes are a second apart.
+// requests share a probe.
 type journalProbe struct {
 	lock  chan struct{} // has a capacity of 1
 	began time.Time
@@ -33,7 +37,7 @@ func (p *journalProbe) run(ctx context.Context, j journal.Journal) error {
 
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second) // others use the result
 	defer cancel()
-	_ = clock.Sleep(ctx, time.Until(p.began.Add(time.Second)))
+	_ = clock.Sleep(ctx, time.Until(p.began.Add(probeGap)))
 	p.began = time.Now()
 	p.err = writeLease(ctx, j)
 	return p.err
