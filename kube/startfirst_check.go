@@ -27,16 +27,15 @@ func dryRunLending(ctx context.Context, api API) error {
 	if err != nil {
 		return err
 	}
-	if _, err := api.Objects(ctx, queryForApp("deployments", pod, deployment)); err != nil {
+	if _, err := api.Objects(ctx, queryForOwner(pod.Namespace, deployment)); err != nil {
 		return err
 	}
-	q := ObjectQuery{Version: "v1", Resource: "pods", Namespace: pod.Namespace, Name: pod.Name}
+	q := queryForPod(pod.Ref())
 	found, err := api.Objects(ctx, q)
 	if err != nil {
 		return err
 	}
-	set := pod.ControlledBy()
-	lent, err := withController(found[0], deployment, set.Name+" "+set.UID)
+	lent, err := withController(found[0], deployment, formatLentBy(*pod.ControlledBy()))
 	if err != nil {
 		return err
 	}
@@ -76,7 +75,7 @@ func findPodOfDeployment(ctx context.Context, api API) (Pod, Owner, error) {
 	}
 	isUnfit := func(p Pod) bool { return !isAppsKind(p.ControlledBy(), "ReplicaSet") || !p.Deleting.IsZero() }
 	for _, pod := range slices.DeleteFunc(slices.Clone(list.Pods), isUnfit) {
-		sets, err := api.Objects(ctx, queryForApp("replicasets", pod, *pod.ControlledBy()))
+		sets, err := api.Objects(ctx, queryForOwner(pod.Namespace, *pod.ControlledBy()))
 		if err != nil {
 			return Pod{}, Owner{}, err
 		}
@@ -85,10 +84,6 @@ func findPodOfDeployment(ctx context.Context, api API) (Pod, Owner, error) {
 		}
 	}
 	return Pod{}, Owner{}, lifecycle.NotFound.Errorf("no Deployment has a running pod to try")
-}
-
-func queryForApp(resource string, pod Pod, owner Owner) ObjectQuery {
-	return ObjectQuery{Group: "apps", Version: "v1", Resource: resource, Namespace: pod.Namespace, Name: owner.Name}
 }
 
 // withOtherImage keeps the image's registry, so that a policy on registries does not object.

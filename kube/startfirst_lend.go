@@ -35,6 +35,13 @@ func (p Pod) LentBy() *Owner {
 	return &Owner{APIVersion: "apps/v1", Kind: "ReplicaSet", Name: name, UID: uid, Controller: true}
 }
 
+// formatLentBy returns the value of lentAnnotation that [Pod.LentBy] reads.
+func formatLentBy(replicaSet Owner) string { return replicaSet.Name + " " + replicaSet.UID }
+
+func queryForPod(ref PodRef) ObjectQuery {
+	return ObjectQuery{Version: "v1", Resource: "pods", Namespace: ref.Namespace, Name: ref.Name}
+}
+
 func isAppsKind(o *Owner, kind string) bool {
 	return o != nil && o.APIVersion == "apps/v1" && o.Kind == kind
 }
@@ -82,11 +89,8 @@ func giveBackAll(ctx context.Context, api API, node string, o options) (int, err
 func giveBack(ctx context.Context, api API, ref PodRef, o options) error {
 	err := changeController(ctx, api, ref, o, api.UpdateObject, func(p Pod) (*Owner, string) { return p.LentBy(), "" })
 	if err != nil {
-		return fmt.Errorf(
-			"pod %s is still lent to its Deployment: %w; delete the pod once it has a replacement",
-			ref,
-			err,
-		)
+		return fmt.Errorf("pod %s is still lent to its Deployment: %w; delete the pod once it has a replacement",
+			ref, err)
 	}
 	return nil
 }
@@ -99,17 +103,18 @@ func (m *move) lend(ctx context.Context, api API, o options, update updateFunc) 
 		if owner := p.ControlledBy(); owner == nil || owner.UID != m.replicaSet.UID {
 			return nil, ""
 		}
-		return &m.deployment, m.replicaSet.Name + " " + m.replicaSet.UID
+		return &m.deployment, formatLentBy(m.replicaSet)
 	})
 	return explainDenial(err, m.pod)
 }
 
-// changeController sets the pod's controller and lentAnnotation in one write, unless choose returns
-// nil, or the pod is gone or terminating.
+// changeController sets the pod's controller and lentAnnotation in one write, to what choose
+// returns for the current pod. An empty value removes the annotation. Nothing is written if choose
+// returns nil, or the pod is gone or terminating.
 func changeController(
 	ctx context.Context, api API, ref PodRef, o options, update updateFunc, choose func(Pod) (*Owner, string),
 ) error {
-	q := ObjectQuery{Version: "v1", Resource: "pods", Namespace: ref.Namespace, Name: ref.Name}
+	q := queryForPod(ref)
 	return ignoreNotFound(retryChange(ctx, o, func() error {
 		found, err := callWithTimeout(ctx, func(ctx context.Context) ([]Object, error) { return api.Objects(ctx, q) })
 		if err != nil {

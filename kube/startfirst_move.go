@@ -12,7 +12,10 @@ import (
 	"github.com/ncnkit/lifecycle/internal/printable"
 )
 
-const revisionLabel = "pod-template-hash"
+const (
+	revisionLabel = "pod-template-hash"
+	noNewPodYet   = "no new pod exists yet" // a value of move.waitsFor
+)
 
 // A move delays the eviction of a lent pod until its replacement is ready.
 type move struct {
@@ -47,7 +50,7 @@ func newMove(ctx context.Context, api API, pod Pod, o options) (*move, replicate
 	}
 	return &move{
 		pod: pod, replicaSet: *owner, deployment: *set.ControlledBy(), selector: strings.Join(terms, ","),
-		minReady: time.Duration(set.Spec.MinReadySeconds) * time.Second, waitsFor: "no new pod exists yet",
+		minReady: time.Duration(set.Spec.MinReadySeconds) * time.Second, waitsFor: noNewPodYet,
 	}, set, nil
 }
 
@@ -180,7 +183,7 @@ func (m *move) advance(ctx context.Context, api API, o options) error {
 		return nil
 	}
 
-	m.readySince, m.waitsFor = time.Time{}, cmp.Or(starting, "no new pod exists yet")
+	m.readySince, m.waitsFor = time.Time{}, cmp.Or(starting, noNewPodYet)
 	if starting == "" {
 		set, err := readReplicated(ctx, api, m.pod.Namespace, m.replicaSet, o)
 		if err != nil {

@@ -9,8 +9,8 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-// suspendSteps calls [lifecycle.Step.Suspend] if cause is a request to stop. The target must be
-// intact and at rest, because the resumed run repeats the suspended steps before anything else.
+// suspendSteps calls [lifecycle.Step.Suspend] if cause is a request to stop. No step may be in
+// progress or have disrupted the target, because the resumed run repeats the suspended steps first.
 func (e *executor) suspendSteps(ctx context.Context, cause error) {
 	isRequested := ctx.Err() == nil && lifecycle.KindOf(cause) == lifecycle.Canceled
 	isAtRest := len(e.intents) == 0 && !e.hasBegunAny(e.plan.Steps, "", disrupts)
