@@ -37,16 +37,35 @@ func TestPatchRunCost(t *testing.T) {
 	ansible := f.measureRun(t, "ansible", `unshare --mount sh -ec 'mount --rbind /dev lb/dev; mount -t proc proc lb/proc
 		exec chroot lb env -C /play HOME=/root LC_ALL=C.UTF-8 PATH=/usr/local/sbin:$PATH ansible-playbook play.yaml'`)
 
+	idleLoad := f.measureIdleLoad(t)
+
 	t.Logf("patch run: ncnctl:  %s", own)
 	t.Logf("patch run: Ansible: %s", ansible)
-	t.Logf("patch run: ncnctl needs %.2f of Ansible's CPU time; the goal is at most 0.5",
-		(own.controller+own.hosts).Seconds()/(ansible.controller+ansible.hosts).Seconds())
+	t.Logf("patch run: idle hosts use %.3f s CPU per second", idleLoad)
+	t.Logf("patch run: ncnctl needs %.2f of Ansible's CPU time, or %.2f without the idle load; the goal is at most 0.5",
+		own.cpuAbove(0)/ansible.cpuAbove(0), own.cpuAbove(idleLoad)/ansible.cpuAbove(idleLoad))
+}
+
+// measureIdleLoad returns the CPU seconds per second that the hosts use without a patch run, mostly
+// to answer HAProxy's health checks.
+func (f *fleet) measureIdleLoad(t *testing.T) float64 {
+	const period = 30 * time.Second
+	cgroups := findOwnCgroup(t, f.cluster)
+	before, _ := f.readHostCounters(t, cgroups)
+	time.Sleep(period)
+	after, _ := f.readHostCounters(t, cgroups)
+	return (after - before).Seconds() / period.Seconds()
 }
 
 type runCost struct {
 	controller, hosts time.Duration // CPU time
 	commands          int
 	elapsed           time.Duration
+}
+
+// cpuAbove returns the CPU seconds of the run, less those of a constant load.
+func (c runCost) cpuAbove(load float64) float64 {
+	return (c.controller + c.hosts).Seconds() - load*c.elapsed.Seconds()
 }
 
 func (c runCost) String() string {
