@@ -102,7 +102,8 @@ func TestContentNegotiation(t *testing.T) {
 	}
 
 	unknownPaths := []string{
-		"/api/v2/nodes", "/apis/batch/v1/jobs", "/apis/batch", "/", "/api/v1/namespaces/services/pods/db-0/log",
+		"/api/v2/nodes", "/apis/example.com/v1/jobs", "/apis/example.com", "/",
+		"/api/v1/namespaces/services/pods/db-0/log",
 	}
 	for _, path := range unknownPaths {
 		t.Run("unknown path "+path, func(t *testing.T) {

@@ -18,7 +18,9 @@ import (
 // predictJobsAndOutages predicts a drain with a single replica, and with few and then many Jobs.
 func predictJobsAndOutages(t *testing.T, cluster *fakes.Cluster, api kube.API) {
 	t.Helper()
-	cluster.Kubernetes().AddWorkload(newWorkload("single", 1, "ncn-w001"))
+	server := newWorkload("single", 1, "ncn-w001")
+	server.ReadinessProbe = true
+	cluster.Kubernetes().AddWorkload(server)
 	for i := range 10 {
 		cluster.Kubernetes().AddJob(memkube.Job{Name: fmt.Sprint("job-", i), On: []string{"ncn-w001"}})
 		_, err := kube.PredictDrain(t.Context(), api, "ncn-w001")
