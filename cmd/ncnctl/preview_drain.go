@@ -52,6 +52,9 @@ func printDrainRule(w *console, where string, rule kube.Rule) {
 	case kube.Delete:
 		w.printf("Pods in %s will be deleted despite PodDisruptionBudgets (%s).", where, rule.Reason)
 	}
+	if rule.Unmanaged || rule.Action == kube.Delete {
+		w.printf("Pods in %s are not protected, even if they would lose work or fail their Job.", where)
+	}
 }
 
 // printOtherDrainSettings prints the settings that have no sentence of their own.

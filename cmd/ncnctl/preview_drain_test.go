@@ -27,6 +27,21 @@ func TestPromptShowsEveryDrainSetting(t *testing.T) {
 	})
 }
 
+func TestPromptSaysThatARuleEndsTheProtectionOfPods(t *testing.T) {
+	for name, rule := range map[string]kube.Rule{
+		"unmanaged": {Unmanaged: true},
+		"delete":    {Action: kube.Delete, Reason: "agreed"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var text strings.Builder
+
+			printEvictionPolicy(&console{w: &text}, &ncn.DrainArgs{Namespaces: map[string]kube.Rule{"batch": rule}})
+
+			require.Contains(t, text.String(), "Pods in namespace batch are not protected")
+		})
+	}
+}
+
 func TestFlagsTurnOffTheSitesDrainSettings(t *testing.T) {
 	const startsFirst, keepsData, skips = "waiting up to 5m0s", "emptyDir data block", "namespace ci will not"
 	for flag, turnedOff := range map[string]string{
