@@ -39,7 +39,10 @@ func printEvictionPolicy(w *console, args *ncn.DrainArgs) {
 		others = "any other namespace"
 	}
 	printDrainRule(w, others, args.Default)
-	printOtherDrainSettings(w, args, "mustFinish", "keepEmptyDir", "startFirst", "namespaces", "default")
+	if len(args.Without) > 0 {
+		w.printf("Ignoring the site's drain settings: %s", strings.Join(args.Without, ", "))
+	}
+	printOtherDrainSettings(w, args, "mustFinish", "keepEmptyDir", "startFirst", "namespaces", "default", "without")
 }
 
 func printDrainRule(w *console, where string, rule kube.Rule) {

@@ -66,6 +66,15 @@ func TestFlagsTurnOffTheSitesDrainSettings(t *testing.T) {
 	}
 }
 
+func TestPromptNamesTheSettingsThatAreTurnedOff(t *testing.T) {
+	var text strings.Builder
+
+	printEvictionPolicy(&console{w: &text}, &ncn.DrainArgs{Without: []string{"startFirst", "mustFinish"}})
+
+	require.Contains(t, text.String(), "Ignoring the site's drain settings: startFirst, mustFinish\n")
+	require.NotContains(t, text.String(), "without")
+}
+
 func TestNoDrainEvictsNothingAtASiteWithADrainPolicy(t *testing.T) {
 	onPlainCluster(t, fakes.Layout{Workers: 2}, func(o operator) {
 		o.addWebPods(1, kube.PodDisruptionBudget{MinAvailable: "1"})
