@@ -88,7 +88,9 @@ func (c *cluster) refuseOtherChangesToPods(t *testing.T) {
 
 	c.kubectl(t, "", "patch validatingadmissionpolicybinding lifecycle-start-first --type merge "+
 		`-p {"spec":{"validationActions":["Audit"]}}`)
-	c.waitFor(t, "the policy to end", func() bool { return strings.Contains(c.tryToChangeAnImage(t, "ncnctl"), "replaced") })
+	c.waitFor(t, "the policy to end", func() bool {
+		return strings.Contains(c.tryToChangeAnImage(t, "ncnctl"), "replaced")
+	})
 	require.Contains(t, c.waitForFailure(t, c.startNcnctl(t, "doctor")), "start-first.yaml")
 }
 

@@ -46,8 +46,7 @@ func TestPatchRunCost(t *testing.T) {
 		own.cpuAbove(0)/ansible.cpuAbove(0), own.cpuAbove(idleLoad)/ansible.cpuAbove(idleLoad))
 }
 
-// measureIdleLoad returns the CPU seconds per second that the hosts use without a patch run, mostly
-// to answer HAProxy's health checks.
+// measureIdleLoad returns the CPU seconds per second that the hosts use without a patch run.
 func (f *fleet) measureIdleLoad(t *testing.T) float64 {
 	const period = 30 * time.Second
 	cgroups := findOwnCgroup(t, f.cluster)

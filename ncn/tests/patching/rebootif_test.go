@@ -169,7 +169,7 @@ func TestConditionThatBeginsAfterTheDecisionDoesNotFailTheNode(t *testing.T) {
 
 func TestBadRequestForAConditionalRebootChangesNothing(t *testing.T) {
 	tests := map[string]func(*ncn.Spec){
-		"unknown condition": func(s *ncn.Spec) { s.RebootIf = "reboot-requried" },
+		"unknown condition": func(s *ncn.Spec) { s.RebootIf = "reboot-wanted" },
 		"no action":         func(s *ncn.Spec) { s.Actions = nil },
 		"in a reboot":       func(s *ncn.Spec) { s.Op = ncn.OpReboot },
 	}

@@ -3,7 +3,6 @@ package reboot_test
 import (
 	"encoding/json"
 	"slices"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -136,9 +135,9 @@ func TestPreviewNamesWhatTheDrainWillInterrupt(t *testing.T) {
 			"renderer": "its owner has asked not to disrupt it",
 			"trainer":  "its owner has marked it as not safe to evict",
 		} {
-			assert.True(t, strings.Contains(string(text), name), "the preview does not name %s, although %s", name, why)
+			assert.Contains(t, string(text), name, "the preview does not name %s, although %s", name, why)
 		}
-		assert.False(t, strings.Contains(string(text), "replicated"), "this workload keeps serving")
+		assert.NotContains(t, string(text), "replicated", "this workload keeps serving")
 	})
 }
 
