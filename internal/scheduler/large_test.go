@@ -136,8 +136,7 @@ func watchHeap() func() uint64 {
 }
 
 // A rollout of 10,000 hosts, whose controller is killed 20 times, takes the time that Preview
-// computed, and little memory and journal. The real time spent in the journal must be a small part
-// of the simulated time of the rollout.
+// computed, little memory, and a bounded number of journal calls per host.
 func TestRolloutLarge(t *testing.T) {
 	defer debug.SetGCPercent(debug.SetGCPercent(100)) // the bound on memory is for the default
 	const width, kills = 100, 20
@@ -213,7 +212,7 @@ func TestRolloutLarge(t *testing.T) {
 		100*float64(spent.Load())/float64(makespan), peak>>20)
 	require.LessOrEqual(t, makespan, work/width+longest)
 	require.InEpsilon(t, preview, makespan, 0.02)
-	require.Less(t, float64(spent.Load()), 0.05*float64(makespan))
+	require.Less(t, int(calls.Load()), 100*len(hosts))
 	if !level.RaceEnabled {
 		require.Less(t, peak, uint64(200<<20))
 	}
