@@ -121,8 +121,8 @@ func TestGetAndList(t *testing.T) {
 	_, err = clients.CoreV1().Pods("").List(ctx, metav1.ListOptions{FieldSelector: "spec.color=red"})
 	require.True(t, apierrors.IsBadRequest(err), err)
 
-	_, err = clients.BatchV1().Jobs("").List(ctx, metav1.ListOptions{})
-	require.True(t, apierrors.IsNotFound(err), "the fake does not serve Jobs: %v", err)
+	_, err = clients.NetworkingV1().Ingresses("").List(ctx, metav1.ListOptions{})
+	require.True(t, apierrors.IsNotFound(err), "the fake does not serve Ingresses: %v", err)
 }
 
 func TestChunks(t *testing.T) {
