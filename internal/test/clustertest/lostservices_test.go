@@ -54,3 +54,19 @@ func (p webPool) stopAtBrokenBootScript(t *testing.T) {
 	p.runAsRoot(t, host1, "systemctl start tuning; systemctl is-failed stopped")
 	p.runNcnctl(t, "unlock host1") // The daemon that had been stopped is excused.
 }
+
+func (p webPool) keepTheLastHostOfAService(t *testing.T) {
+	const reboot = "reboot host1 --dry-run"
+	for _, g := range p.guests {
+		p.runAsRoot(t, g, defineAdd+`add queue 'ExecStart=sleep infinity'`)
+		defer p.runAsRoot(t, g, "systemctl disable --now queue; systemctl reset-failed queue || true")
+	}
+	const crash = "systemctl kill --signal KILL queue; until systemctl is-failed queue; do sleep 1; done"
+	p.runAsRoot(t, p.guests[1], crash)
+
+	p.runNcnctl(t, reboot)
+
+	p.runAsRoot(t, p.guests[2], crash)
+
+	require.Contains(t, p.waitForFailure(t, p.startNcnctl(t, reboot)), "queue.service has failed on host")
+}

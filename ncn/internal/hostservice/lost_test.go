@@ -24,7 +24,7 @@ func (n node) sample(t *testing.T, b Baseline) Sample {
 	})
 
 	listing := strings.Join(boot, " ") + "\n"
-	for _, name := range slices.Concat(boot, listWorking(b)) {
+	for _, name := range sortedSet(boot, listWorking(b)) {
 		unit, isInstalled := n[name]
 		if !isInstalled {
 			unit = "LoadState=not-found SubState=dead"
