@@ -19,6 +19,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -425,6 +426,7 @@ func serveOnPipes(t *testing.T, web *http.Server) *pipeListener {
 	t.Cleanup(func() {
 		require.NoError(t, web.Close())
 		require.ErrorIs(t, <-ended, http.ErrServerClosed)
+		synctest.Sleep(time.Second) // net/http lingers before it closes a connection with an unread body.
 	})
 	return l
 }

@@ -179,8 +179,9 @@ var ipmiBootDevices = map[byte]power.Device{
 }
 
 func (s *Server) decodeVendorBootFlags(raw []byte) power.Boot {
+	isSupermicro := s.cfg.Manufacturer == 10876 || s.cfg.Manufacturer == 47488
 	b := decodeBootFlags(raw)
-	if s.cfg.Manufacturer == types.OEM_SUPERMICRO && b.EFI && b.Device == "remote-media" {
+	if isSupermicro && b.EFI && b.Device == "remote-media" {
 		b.Device = power.Disk
 	}
 	return b

@@ -42,7 +42,8 @@ type Config struct {
 	SuiteZero bool
 
 	// Manufacturer is the IANA enterprise number that Get Device ID reports. With Supermicro's,
-	// 10876, boot selector 9 means the disk under UEFI (Ironic, drivers/modules/ipmitool.py).
+	// 10876 or 47488, boot selector 9 means the disk under UEFI (Ironic,
+	// drivers/modules/ipmitool.py).
 	Manufacturer uint32
 
 	// CallTimeout is the time limit of a call to Backend; 0 means 30 seconds. After a timeout, the

@@ -261,10 +261,14 @@ func isRetryable(err error) aws.Ternary {
 	}
 	var api smithy.APIError
 	if errors.As(err, &api) {
-		if classByCode[api.ErrorCode()] == classCorrupted {
+		switch classByCode[api.ErrorCode()] {
+		case classCorrupted:
 			return aws.TrueTernary
+		case classBadKeys: // Only CallWithKeyRefresh can renew them.
+			return aws.FalseTernary
+		default:
+			return aws.UnknownTernary
 		}
-		return aws.UnknownTernary
 	}
 	if errors.Is(err, io.ErrUnexpectedEOF) {
 		return aws.TrueTernary

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/bougou/go-ipmi/pkg/command/chassis"
 	"github.com/bougou/go-ipmi/pkg/types"
@@ -151,13 +152,16 @@ func (s *session) readBootFlags(ctx context.Context) (kept power.Boot, err error
 // drivers/modules/ipmitool.py).
 const standardDisk, supermicroEFIDisk = 0x2, 0x9
 
+// supermicroIDs are the manufacturer IDs of Supermicro's BMCs (ipmitool, ipmi_constants.h).
+var supermicroIDs = []uint32{10876, 47488}
+
 // readEFIDiskSelector returns the selector that boots this machine from its disk with UEFI. It
 // fails only if the BMC does not respond.
 func (s *session) readEFIDiskSelector(ctx context.Context) (selector byte, err error) {
 	selector = standardDisk
 	err = s.queryWithRetry(ctx, func(ctx context.Context) error {
 		r, err := s.client.GetDeviceID(ctx)
-		if err == nil && (r.ManufacturerID == types.OEM_SUPERMICRO || r.ManufacturerID == types.OEM_SUPERMICRO_47488) {
+		if err == nil && slices.Contains(supermicroIDs, r.ManufacturerID) {
 			selector = supermicroEFIDisk
 		}
 		if errors.As(err, new(*types.ResponseError)) { // a refusal, or a malformed reply such as pyghmi's

@@ -156,6 +156,7 @@ func TestDiskSelectorOfSupermicro(t *testing.T) {
 		"Supermicro with UEFI": {supermicro, power.Boot{Device: power.Disk, EFI: true}, 0x24},
 		"Supermicro with BIOS": {supermicro, power.Boot{Device: power.Disk}, 0x08},
 		"Supermicro's network": {supermicro, power.Boot{Device: power.PXE, EFI: true}, 0x04},
+		"its second ID":        {47488, power.Boot{Device: power.Disk, EFI: true}, 0x24},
 		"Dell with UEFI":       {dell, power.Boot{Device: power.Disk, EFI: true}, 0x08},
 	}
 	for name, tt := range tests {

@@ -110,7 +110,7 @@ if ! cmp -s "$manifest/package-lock.json" "$clients/installed.json"; then
     echo 'itest: installed the clients of the REST API'
   else
     echo npm-clients >>"$record"
-    echo 'SKIPPED the clients of the REST API: Node.js 20.19 with npm is missing, or could not download them'
+    echo 'SKIPPED the clients of the REST API: Node.js 26 with npm is missing, or could not download them'
   fi
 fi
 
