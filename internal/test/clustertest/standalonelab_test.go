@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -158,6 +159,15 @@ func (p webPool) runPoolScript(args string) error {
 
 func (p webPool) askHAProxy(t *testing.T, command string) string {
 	return strings.TrimSpace(p.runProgram(t, command+"\n", "chroot", balancerRoot, "socat", "-t60", "-", adminSocket))
+}
+
+// reloadHAProxy returns once the old worker process has ended.
+func (p webPool) reloadHAProxy(t *testing.T) {
+	countEnded := func() int { return strings.Count(readFile(t, p.haproxy.log), "Former worker") }
+	before := countEnded()
+
+	require.NoError(t, p.haproxy.cmd.Process.Signal(syscall.SIGUSR2))
+	p.waitFor(t, "HAProxy to reload", func() bool { return countEnded() > before })
 }
 
 // setServer changes a server as an operator would.
