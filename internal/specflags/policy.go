@@ -11,7 +11,7 @@ import (
 // Policy has the common fields of a [rollout.Policy]. Programs can set the others.
 type Policy struct {
 	MaxConcurrent  int                  `placeholder:"N" help:"Nodes to work on at once. Default: 1."`
-	MaxUnavailable rollout.IntOrPercent `placeholder:"N|N%" help:"Limit on nodes out of service. Default: --max-concurrent."`
+	MaxUnavailable rollout.IntOrPercent `placeholder:"N|N%" help:"Limit on nodes out of service. Default: --max-concurrent, or the site's."`
 	Canary         int                  `placeholder:"N" help:"Nodes that must succeed before the others start."`
 	Wave           rollout.IntOrPercent `placeholder:"N|N%" help:"Size of each wave. Default: no waves."`
 	Soak           time.Duration        `placeholder:"TIME" help:"Pause between nodes, or between canaries and waves."`
