@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -21,8 +22,11 @@ import (
 // screen is a terminal of 80 columns.
 type screen struct {
 	syncBuffer
-	interrupt func() // has the effect of Ctrl-C; a real signal cannot enter a bubble
+	app atomic.Pointer[app] // set by the goroutine that runs the command
 }
+
+// interrupt has the effect of Ctrl-C. A real signal cannot enter a bubble.
+func (s *screen) interrupt() { s.app.Load().pipeClosed <- struct{}{} }
 
 func (s *screen) rows() []string { return termtest.Render(s.String(), defaultWidth) }
 
@@ -34,7 +38,7 @@ func (s *screen) attach(a *app) {
 	size := func() (int, int) { return defaultWidth, defaultHeight }
 	a.stdout, a.stderr = &console{w: s, size: size}, &console{w: s, size: size}
 	a.isInteractive, a.canAsk = true, true
-	s.interrupt = func() { a.pipeClosed <- struct{}{} }
+	s.app.Store(a)
 }
 
 // echo is a keyboard whose input appears on the screen when the program reads it.
