@@ -8,8 +8,8 @@ import (
 	"regexp"
 	"strings"
 
-	butane "github.com/coreos/butane/config"
-	"github.com/coreos/butane/config/common"
+	butane "github.com/coreos/ignition/v2/butane/config"
+	"github.com/coreos/ignition/v2/butane/config/common"
 	ignition "github.com/coreos/ignition/v2/config"
 	ignerrors "github.com/coreos/ignition/v2/config/shared/errors"
 	"github.com/coreos/vcontext/report"

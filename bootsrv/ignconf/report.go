@@ -7,7 +7,7 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/coreos/butane/config/common"
+	"github.com/coreos/ignition/v2/butane/config/common"
 	ignerrors "github.com/coreos/ignition/v2/config/shared/errors"
 	"github.com/coreos/vcontext/report"
 
