@@ -93,7 +93,7 @@ func (b batch) previewDroppedItems(ctx context.Context, nodes []NodePreview) err
 		return nil
 	}
 
-	locks, err := b.site.MaintenanceLocks(ctx)
+	locks, err := b.site.listLocks(ctx)
 	for i, n := range nodes {
 		parts := []string{}
 		for _, lock := range locks {

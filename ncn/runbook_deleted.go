@@ -87,20 +87,20 @@ func (w *deletionWatch) poll(ctx context.Context) bool {
 
 // isDeleted reports whether the Node of a master or worker is deleted, and its machine does not
 // respond. Karpenter's finalizer keeps a deleted Node for a while.
-func (s *Site) isDeleted(ctx context.Context, node lifecycle.Node) bool {
+func (s *boundSite) isDeleted(ctx context.Context, node lifecycle.Node) bool {
 	var known kube.Node
 	err := callWithTimeout(ctx, func(ctx context.Context) (err error) {
 		known, err = s.Kube.Node(ctx, node.Name)
 		return err
 	})
 	hasNoNode := errors.Is(err, lifecycle.NotFound) || !known.Deleting.IsZero()
-	return hasNoNode && !isNil(s.Exec) && lifecycle.KindOf(s.tryLogin(ctx, node)).Temporary()
+	return hasNoNode && s.Exec != nil && lifecycle.KindOf(s.tryLogin(ctx, node)).Temporary()
 }
 
 // isLockOfDeletedNode is isDeleted for the node of a lock. An unfinished rebuild may have deleted
 // the Node itself. A [kube.Inventory] forgets a node together with its Node.
-func (s *Site) isLockOfDeletedNode(ctx context.Context, lock disruption.Lock) bool {
-	if !lock.Role.InKubernetes() || lock.Rebuilds || isNil(s.Kube) {
+func (s *boundSite) isLockOfDeletedNode(ctx context.Context, lock disruption.Lock) bool {
+	if !lock.Role.InKubernetes() || lock.Rebuilds || s.Kube == nil {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(ctx, deletionPollInterval)
@@ -114,7 +114,7 @@ func (s *Site) isLockOfDeletedNode(ctx context.Context, lock disruption.Lock) bo
 	return err == nil && s.isDeleted(ctx, node)
 }
 
-func (s *Site) tryLogin(ctx context.Context, node lifecycle.Node) error {
+func (s *boundSite) tryLogin(ctx context.Context, node lifecycle.Node) error {
 	return callWithTimeout(ctx, func(ctx context.Context) error {
 		_, err := s.newMachine(node).Inspect(ctx)
 		return err

@@ -49,6 +49,20 @@ func TestNoFileOfNCNUsesAHigherLayer(t *testing.T) {
 	}
 }
 
+// A private method of Site would see the caller's value, whose transports are not fenced and may be
+// nil pointers. Such methods belong to boundSite.
+func TestSiteIsOnlyConfiguration(t *testing.T) {
+	method := regexp.MustCompile(`(?m)^func \(\w+ \*?Site\) (\w+)`)
+	for _, name := range listSourcesOfNCN(t, "*") {
+		source, err := os.ReadFile(name)
+		require.NoError(t, err)
+		for _, m := range method.FindAllStringSubmatch(string(source), -1) {
+			isListed := token.IsExported(m[1]) && filepath.Base(name) == "operations_site.go"
+			require.True(t, isListed || m[1] == "bind", "%s declares Site.%s", name, m[1])
+		}
+	}
+}
+
 // readDocumentedLayers returns the layer of each file, from the table in
 // docs/design/architecture.md.
 func readDocumentedLayers(t *testing.T) map[string]layer {
