@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 
 	"github.com/ncnkit/lifecycle/internal/printable"
@@ -193,4 +194,73 @@ func (e *LockedError) Error() string {
 		return fmt.Sprintf("%s is held for run %s", e.Resource, e.Run)
 	}
 	return fmt.Sprintf("%s is held by %s for run %s", e.Resource, e.Owner, e.Run)
+}
+
+// DurableError is an error that the journal stores with its type and fields, so that [errors.As]
+// and [errors.Is] find it in a job's result even if another process ran the job. For any other
+// error, the journal stores only the text and the kind.
+//
+// The fields must survive a round trip through JSON. Every reader of the job sees them, so they
+// must contain no secrets. Keep a wrapped error in a field Err with the tag `json:"-"`: that field
+// is restored with its text, its kinds and its own durable errors.
+type DurableError interface {
+	error
+	// ErrorType returns a unique name that never changes, such as "ncn.ConsentError". ErrorType
+	// must work on the zero value.
+	ErrorType() string
+}
+
+// Sentinel is a [DurableError] without fields. Use it in place of [errors.New] for an error that
+// callers find with [errors.Is]. Its text identifies it in the journal, so keep the text short and
+// never change it; put explanations into the error that wraps it.
+type Sentinel string
+
+func (s Sentinel) Error() string { return string(s) }
+
+// ErrorType implements [DurableError].
+func (Sentinel) ErrorType() string { return "lifecycle.Sentinel" }
+
+// OptionError is an error that can be resolved by changing a setting. It lists the settings, so
+// that a program can translate them to its own names, such as flags, without parsing the message.
+type OptionError struct {
+	// Options are Go names, such as "Site.NetworkFirst", "OpUnlock" or, with the key of a map,
+	// "Spec.Waive[postgres]".
+	Options []string `json:"options"`
+	Err     error    `json:"-"` // nil means that the operation needs the options, and they are not set
+}
+
+// WrapOption returns err as an [OptionError], with the same message and kind. The options that err
+// already names come first. If err reports missing options, it is returned unchanged, because only
+// setting those resolves it.
+func WrapOption(err error, option string) error {
+	inner, ok := errors.AsType[*OptionError](err)
+	switch {
+	case !ok:
+		return &OptionError{Options: []string{option}, Err: err}
+	case inner.Err == nil, slices.Contains(inner.Options, option):
+		return err
+	}
+	return &OptionError{Options: slices.Concat(inner.Options, []string{option}), Err: err}
+}
+
+// ErrorType implements [DurableError].
+func (*OptionError) ErrorType() string { return "lifecycle.OptionError" }
+
+// Error returns the message of Err, or else names the missing options.
+func (e *OptionError) Error() string {
+	switch last := len(e.Options) - 1; {
+	case e.Err != nil:
+		return e.Err.Error()
+	case last > 0:
+		return strings.Join(e.Options[:last], ", ") + " and " + e.Options[last] + " are nil; set them"
+	}
+	return strings.Join(e.Options, "") + " is nil; set it"
+}
+
+// Unwrap returns Err, or else [Invalid].
+func (e *OptionError) Unwrap() error {
+	if e.Err == nil {
+		return Invalid
+	}
+	return e.Err
 }
