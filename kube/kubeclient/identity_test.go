@@ -72,3 +72,18 @@ func TestIdentityHasTheCAFingerprintAndNoPassword(t *testing.T) {
 		CAFingerprints: []string{fmt.Sprintf("sha256:%x", sha256.Sum256(ca.RawSubjectPublicKeyInfo))},
 	}, id)
 }
+
+// client-go would read the file itself, and again every five minutes.
+func TestClientTrustsOnlyTheCAThatPassedTheCheck(t *testing.T) {
+	srv, _ := startCountingServer(t)
+	ca := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: srv.Certificate().Raw})
+	file := filepath.Join(t.TempDir(), "ca.crt")
+	require.NoError(t, os.WriteFile(file, ca, 0o600))
+	config := &rest.Config{Host: srv.URL, CAFile: file}
+	replaceCA := func(kubeclient.Identity) error { return os.WriteFile(file, []byte("another CA"), 0o600) }
+
+	err := getNode(t.Context(), kubeclient.NewFromConfig(kubeclient.Config{REST: config, CheckIdentity: replaceCA}))
+
+	require.NoError(t, err)
+	require.Empty(t, config.CAData, "the caller's configuration is unchanged")
+}
