@@ -22,8 +22,6 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/watch"
 	"k8s.io/client-go/discovery"
-	"k8s.io/client-go/features"
-	featurestesting "k8s.io/client-go/features/testing"
 	"k8s.io/client-go/informers"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
@@ -419,7 +417,6 @@ func TestWatchGone(t *testing.T) {
 
 // Informers sync and receive changes, with and without streamed lists.
 func TestInformer(t *testing.T) {
-	featurestesting.SetFeatureDuringTest(t, features.WatchListClient, true) // the default since 0.35
 	for _, plain := range []bool{false, true} {
 		t.Run(fmt.Sprintf("plain=%v", plain), func(t *testing.T) {
 			cluster := newTestCluster(t)
