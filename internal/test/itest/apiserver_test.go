@@ -66,7 +66,7 @@ type apiServer struct {
 
 func startAPIServer(t *testing.T, etcdmember, version string) *apiServer {
 	t.Helper()
-	bin := findKubernetesBinaries(t, version)
+	bin := filepath.Dir(findCondaProgram(t, "kubernetes-"+version, "kube-apiserver"))
 	dir := t.TempDir()
 
 	etcd := "http://127.0.0.1:" + freePort(t, "tcp")
@@ -129,25 +129,6 @@ func (s *apiServer) startDisruptionController(t *testing.T, bin, dir string) {
 		"--kubeconfig", kubeconfig,
 		"--controllers", "disruption", "--leader-elect=false", "--secure-port", freePort(t, "tcp"),
 		"--bind-address", "127.0.0.1")
-}
-
-// findKubernetesBinaries returns the directory with the programs of that version, which install.sh
-// fetches.
-func findKubernetesBinaries(t *testing.T, version string) string {
-	t.Helper()
-	cache, err := os.UserCacheDir()
-	require.NoError(t, err)
-	bin := filepath.Join(cache, "ncnkit-lifecycle", "kubernetes-"+version, "bin")
-	if _, err := os.Stat(filepath.Join(bin, "kube-apiserver")); err == nil {
-		return bin
-	}
-
-	if downloadFailed("kubernetes-" + version) {
-		t.Skipf("SKIPPED kube-apiserver %s: install.sh could not download it", version)
-	}
-	t.Fatalf("kube-apiserver %s is missing: run `bash internal/test/itest/install.sh` from the root of the repository",
-		version)
-	return ""
 }
 
 func (s *apiServer) newClientset(t *testing.T, token string) *kubernetes.Clientset {

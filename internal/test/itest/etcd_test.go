@@ -65,6 +65,18 @@ func TestEtcd(t *testing.T) {
 	}
 }
 
+// CSM runs etcd 3.4, which is several releases older than the client.
+func TestOldestEtcd(t *testing.T) {
+	level.SkipUnlessFull(t, "waits for elections in real time")
+
+	e := startJournalEtcd(t, findCondaProgram(t, "etcd-3.4.16", "etcd"), 3,
+		"--heartbeat-interval", "300", "--election-timeout", "3000") // tolerates a busy machine
+
+	t.Run("journal", func(t *testing.T) { testJournalConformance(t, e) })
+	t.Run("members of the journal", func(t *testing.T) { testJournalMembers(t, e) })
+	t.Run("membership", func(t *testing.T) { etcdtest.Run(t, e.cluster, e) })
+}
+
 // startEtcd starts a new cluster, and passes the flags to each member.
 func startEtcd(t *testing.T, binary string, names []string, flags ...string) *etcdNodes {
 	t.Helper()

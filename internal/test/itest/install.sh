@@ -83,19 +83,24 @@ if [ ! -x "$gateway" ]; then
   esac
 fi
 
-# The Kubernetes control plane comes from conda-forge, which still has old versions.
-# The path must match findKubernetesBinaries in apiserver_test.go.
-for version in 1.20.3 1.34.3; do
-  kubernetes=$(dirname "$gateway")/kubernetes-$version
-  [ ! -x "$kubernetes/bin/kube-apiserver" ] || continue
+# The Kubernetes control plane and an old etcd come from conda-forge, which still has old versions.
+# The path must match findCondaProgram in programs_test.go.
+install_conda() { # name, package, program
+  local dir
+  dir=$(dirname "$gateway")/$1
+  [ ! -x "$dir/bin/$3" ] || return 0
   if command -v micromamba >/dev/null &&
-    try timeout 300 micromamba create -y -q -p "$kubernetes" -c conda-forge --no-deps "kubernetes-server=$version" >/dev/null; then
-    echo "itest: installed kubernetes-server $version"
+    try timeout 300 micromamba create -y -q -p "$dir" -c conda-forge --no-deps "$2" >/dev/null; then
+    echo "itest: installed $2"
   else
-    echo "kubernetes-$version" >>"$record"
-    echo "SKIPPED kubernetes-server $version: micromamba is missing, or could not download it"
+    echo "$1" >>"$record"
+    echo "SKIPPED $2: micromamba is missing, or could not download it"
   fi
+}
+for version in 1.20.3 1.34.3; do
+  install_conda "kubernetes-$version" "kubernetes-server=$version" kube-apiserver
 done
+install_conda etcd-3.4.16 etcd=3.4.16 etcd
 
 # Redocly, a client generator and Playwright come from npm.
 # The path must match rest/clients_test.go.

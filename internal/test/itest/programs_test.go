@@ -57,6 +57,24 @@ func downloadFailed(pkg string) bool {
 	return slices.Contains(strings.Fields(string(record)), pkg)
 }
 
+// findCondaProgram returns the path of a program in a package that install.sh fetches from
+// conda-forge.
+func findCondaProgram(t *testing.T, pkg, program string) string {
+	t.Helper()
+	cache, err := os.UserCacheDir()
+	require.NoError(t, err)
+	path := filepath.Join(cache, "ncnkit-lifecycle", pkg, "bin", program)
+	if _, err := os.Stat(path); err == nil {
+		return path
+	}
+
+	if downloadFailed(pkg) {
+		t.Skipf("SKIPPED %s: install.sh could not download it", pkg)
+	}
+	t.Fatalf("%s is missing: run `bash internal/test/itest/install.sh` from the root of the repository", pkg)
+	return ""
+}
+
 // buildCommand compiles a command, and returns its path.
 func buildCommand(t *testing.T, pkg string) string {
 	t.Helper()
