@@ -6,12 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/guard"
+	"github.com/ncnkit/lifecycle/internal/jobscope"
 	"github.com/ncnkit/lifecycle/journal"
 )
 
@@ -67,7 +67,7 @@ type executor struct {
 	intentTimes        map[string]time.Time      // time of the last intent, by step
 	begun              map[string]bool           // by step: has any intent
 	inherited          map[string]bool           // by step: the result is from an earlier owner
-	cache              sync.Map                  // values that the steps share through runenv.CacheKey
+	cache              jobscope.Cache            // values that the steps share
 	resumed            bool                      // an earlier owner began the run
 	changed            bool                      // the target was changed, or may have been
 	divergence         *divergence               // nil unless the recorded steps differ from the program's

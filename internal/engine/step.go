@@ -13,6 +13,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/deadline"
 	"github.com/ncnkit/lifecycle/internal/guard"
+	"github.com/ncnkit/lifecycle/internal/jobscope"
 	"github.com/ncnkit/lifecycle/internal/runenv"
 	"github.com/ncnkit/lifecycle/journal"
 )
@@ -352,7 +353,7 @@ func (e *executor) stepContextWithTimeout(
 
 func (e *executor) stepContext(parent context.Context, s lifecycle.Step) context.Context {
 	ctx := context.WithValue(parent, runenv.ExecutorKey{}, e)
-	ctx = context.WithValue(ctx, runenv.CacheKey{}, &e.cache)
+	ctx = jobscope.WithRun(ctx, &e.cache)
 	ctx = context.WithValue(ctx, runenv.EffectsKey{}, nil) // hide the values of an enclosing run
 	ctx = context.WithValue(ctx, runenv.InterruptKey{}, nil)
 	return context.WithValue(ctx, runenv.ExecutionKey{}, lifecycle.Execution{

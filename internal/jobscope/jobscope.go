@@ -1,42 +1,78 @@
-// Package jobscope lets the runs of one job share values in memory, so that cluster-wide work is
-// not repeated for each host. The values are lost when the job's owner returns, so use them only as
-// a cache: a run must still be correct without them.
+// Package jobscope keeps values in memory for one job or one run, so that work is not repeated for
+// each host or each step. The values are lost when the owner returns, so use them only as a cache:
+// a run must still be correct without them.
 package jobscope
 
 import (
 	"context"
-	"reflect"
 	"sync"
 	"sync/atomic"
 )
 
+// Cache holds one value for each type and key. The zero value is empty and ready to use.
+type Cache struct{ values sync.Map }
+
+// Value returns the value of type T for a key, which is zero at first. A nil cache returns a new
+// value each time. T must be safe for concurrent use.
+func (c *Cache) Value[T any, K comparable](key K) *T {
+	value, _ := c.loadOrStore(key, new(T))
+	return value
+}
+
+func (c *Cache) loadOrStore[T any, K comparable](key K, fresh *T) (value *T, wasStored bool) {
+	if c == nil {
+		return fresh, false
+	}
+	entry, wasStored := c.values.LoadOrStore(entryKey[T, K]{key}, fresh)
+	return entry.(*T), wasStored
+}
+
+// entryKey is a different type for each T, so values of different types never collide.
+type entryKey[T any, K comparable] struct{ key K }
+
 type scopeKey struct{}
 
-// New returns a context with an empty scope.
+type scope struct {
+	job, run  *Cache // nil outside a job, and outside a run
+	isPreview bool
+}
+
+func scopeOf(ctx context.Context) scope {
+	s, _ := ctx.Value(scopeKey{}).(scope)
+	return s
+}
+
+// New returns a context for a job that has no values yet.
 func New(ctx context.Context) context.Context {
-	return context.WithValue(ctx, scopeKey{}, new(sync.Map))
+	s := scopeOf(ctx)
+	s.job = new(Cache)
+	return context.WithValue(ctx, scopeKey{}, s)
 }
-
-// SharedValue returns the scope's only value of type T, which is zero at first. Outside a scope,
-// each call returns a new value. T must be safe for concurrent use.
-func SharedValue[T any](ctx context.Context) *T {
-	scope, ok := ctx.Value(scopeKey{}).(*sync.Map)
-	if !ok {
-		return new(T)
-	}
-	value, _ := scope.LoadOrStore(reflect.TypeFor[T](), new(T))
-	return value.(*T)
-}
-
-type previewKey struct{}
 
 // NewPreview is like [New], for building plans that will never run.
-func NewPreview(ctx context.Context) context.Context {
-	return context.WithValue(New(ctx), previewKey{}, true)
+func NewPreview(ctx context.Context) context.Context { return WithPreview(ctx, new(Cache)) }
+
+// WithPreview is like [NewPreview], but continues with the values in c.
+func WithPreview(ctx context.Context, c *Cache) context.Context {
+	return context.WithValue(ctx, scopeKey{}, scope{job: c, run: scopeOf(ctx).run, isPreview: true})
 }
 
-// IsPreview reports whether the scope comes from [NewPreview].
-func IsPreview(ctx context.Context) bool { return ctx.Value(previewKey{}) != nil }
+// IsPreview reports whether ctx belongs to a preview.
+func IsPreview(ctx context.Context) bool { return scopeOf(ctx).isPreview }
+
+// WithRun returns a context in which [OfRun] returns c.
+func WithRun(ctx context.Context, c *Cache) context.Context {
+	s := scopeOf(ctx)
+	s.run = c
+	return context.WithValue(ctx, scopeKey{}, s)
+}
+
+// OfRun returns the cache that the steps of a run share, or nil. A resumed run starts with an empty
+// one, and planning has its own.
+func OfRun(ctx context.Context) *Cache { return scopeOf(ctx).run }
+
+// SharedValue returns the job's only value of type T: see [Cache.Value].
+func SharedValue[T any](ctx context.Context) *T { return scopeOf(ctx).job.Value[T]("") }
 
 // ReadOnceInPreview caches the first successful response of type T for all hosts in a preview.
 // Callers must not modify the response. Outside a preview, every call reads fresh state.
@@ -52,8 +88,7 @@ func ReadOnceForKey[T any](ctx context.Context, key string, read func(context.Co
 		return read(ctx)
 	}
 
-	entry, hasReader := SharedValue[responses[T]](ctx).LoadOrStore(key, &response[T]{tried: make(chan struct{})})
-	shared := entry.(*response[T])
+	shared, hasReader := scopeOf(ctx).job.loadOrStore(key, &response[T]{tried: make(chan struct{})})
 	if hasReader {
 		select {
 		case <-shared.tried:
@@ -72,8 +107,6 @@ func ReadOnceForKey[T any](ctx context.Context, key string, read func(context.Co
 	}
 	return value, err
 }
-
-type responses[T any] struct{ sync.Map } // of *response[T], by key
 
 type response[T any] struct {
 	tried chan struct{} // closed after the first read

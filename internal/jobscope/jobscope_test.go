@@ -36,3 +36,19 @@ func TestOnlyAPreviewSharesResultsAndNeverErrors(t *testing.T) {
 		})
 	}
 }
+
+func TestRunsShareTheValuesOfTheJobButNotTheirOwn(t *testing.T) {
+	job := jobscope.New(t.Context())
+	first, second := jobscope.WithRun(job, new(jobscope.Cache)), jobscope.WithRun(job, new(jobscope.Cache))
+
+	*jobscope.SharedValue[int](first) = 1
+	*jobscope.OfRun(first).Value[int]("a") = 2
+	*jobscope.OfRun(job).Value[int]("a") = 3
+
+	require.Equal(t, 1, *jobscope.SharedValue[int](second))
+	require.Equal(t, 2, *jobscope.OfRun(jobscope.New(first)).Value[int]("a"))
+	require.Zero(t, *jobscope.OfRun(first).Value[int]("b"))
+	require.Zero(t, *jobscope.OfRun(first).Value[uint]("a"))
+	require.Zero(t, *jobscope.OfRun(second).Value[int]("a"))
+	require.Zero(t, *jobscope.OfRun(job).Value[int]("a"), "nothing is kept outside a run")
+}

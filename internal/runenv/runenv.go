@@ -28,10 +28,6 @@ type Settings struct {
 // ExecutorKey is the context key for a step's [Executor].
 type ExecutorKey struct{}
 
-// CacheKey is the context key for a *sync.Map shared by the steps of a run. The map is not
-// journaled, so a resumed run starts with an empty one. Planning has a separate map.
-type CacheKey struct{}
-
 // ExecutionKey is the context key for a step's lifecycle.Execution.
 type ExecutionKey struct{}
 
@@ -102,7 +98,7 @@ type Blockers interface {
 
 // OutsideRun returns ctx without the values of its run, for a goroutine that outlives its step.
 func OutsideRun(ctx context.Context) context.Context {
-	for _, key := range []any{ExecutorKey{}, ExecutionKey{}, EffectsKey{}, InterruptKey{}, BlockersKey{}, CacheKey{}} {
+	for _, key := range []any{ExecutorKey{}, ExecutionKey{}, EffectsKey{}, InterruptKey{}, BlockersKey{}} {
 		ctx = context.WithValue(ctx, key, nil)
 	}
 	return ctx

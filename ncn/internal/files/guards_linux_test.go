@@ -6,7 +6,6 @@ import (
 	"io"
 	"os"
 	"strings"
-	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -15,7 +14,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
-	"github.com/ncnkit/lifecycle/internal/runenv"
+	"github.com/ncnkit/lifecycle/internal/jobscope"
 	"github.com/ncnkit/lifecycle/internal/tarfile"
 	"github.com/ncnkit/lifecycle/ncn/internal/hostservice"
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
@@ -186,7 +185,7 @@ func TestOnlyRequestedSparseFilesAreKeptInMemory(t *testing.T) {
 }
 
 func TestArchiveIsVerifiedAgainAfterAnInstallation(t *testing.T) {
-	ctx := context.WithValue(t.Context(), runenv.CacheKey{}, new(sync.Map))
+	ctx := jobscope.WithRun(t.Context(), new(jobscope.Cache))
 	b := backUpDataOfAUser(t, systemShell).backup
 	b.Source, b.Installs = b.Prefix, true
 	b.Store = &changingStore{Store: b.Store, other: []byte("damaged since the wipe")}
@@ -210,7 +209,7 @@ func (listOnlyStore) Get(context.Context, string) (io.ReadCloser, error) {
 }
 
 func TestRepeatedReadBackNoticesThatTheStoreDeniesReads(t *testing.T) {
-	ctx := context.WithValue(t.Context(), runenv.CacheKey{}, new(sync.Map))
+	ctx := jobscope.WithRun(t.Context(), new(jobscope.Cache))
 	b := backUpDataOfAUser(t, systemShell).backup
 	_, err := b.ReadBack(ctx, b.Prefix)
 	require.NoError(t, err)
