@@ -191,7 +191,7 @@ func (in *incident) upgradeSpec() ncn.Spec {
 
 // failWithBadImage leaves failedJob failed at a node whose new image does not boot.
 func (in *incident) failWithBadImage(spec ncn.Spec) {
-	in.BreakBootImage(spec.ImageFor(in.RoleOf(in.node)).String())
+	in.BreakBootImage(spec.ForRole(in.RoleOf(in.node)).Image.String())
 	require.Error(in.T, in.run(failedJob, spec))
 	require.False(in.T, in.Machine(in.node).IsUp())
 }
@@ -199,7 +199,7 @@ func (in *incident) failWithBadImage(spec ncn.Spec) {
 // interruptAtBadImage stops failedJob while it waits for a node whose new image does not boot.
 func (in *incident) interruptAtBadImage() {
 	spec := in.upgradeSpec()
-	in.BreakBootImage(spec.ImageFor(in.RoleOf(in.node)).String())
+	in.BreakBootImage(spec.ForRole(in.RoleOf(in.node)).Image.String())
 
 	ctx, stop := context.WithCancel(in.T.Context())
 	defer stop()
