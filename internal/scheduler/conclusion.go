@@ -26,12 +26,15 @@ func (h *hostRun) attachRun(ctx context.Context, res hostResult) hostResult {
 	return res
 }
 
-// The data of a host's result, from its [rollout.Conclusion].
+// hostVerdict is what a host's result record keeps of its [rollout.Conclusion]. The values are the
+// JSON in the record's Data, so they must not change.
+type hostVerdict string
+
 const (
-	idleHostData        = `"idle"`
-	verifiedHostData    = `"verified"` // Idle and Verified
-	rebootedHostData    = `"rebooted"`
-	notRebootedHostData = `"not-rebooted"` // MayReboot without Rebooted
+	hostIdle        hostVerdict = `"idle"`
+	hostVerified    hostVerdict = `"verified"` // Idle and Verified
+	hostRebooted    hostVerdict = `"rebooted"`
+	hostNotRebooted hostVerdict = `"not-rebooted"` // MayReboot without Rebooted
 )
 
 // applyConclusion calls [Rollout.Conclude] and completes the host's result record.
@@ -53,9 +56,9 @@ func (c *coordinator) applyConclusion(ctx context.Context, run journal.Status, r
 	amendResult(rec, conclusion)
 	switch h := &c.state.Hosts[c.index[rec.Step]]; {
 	case conclusion.Rebooted:
-		rec.Data = json.RawMessage(rebootedHostData)
+		rec.Data = json.RawMessage(hostRebooted)
 	case conclusion.MayReboot && !h.endsIdle(*rec):
-		rec.Data = json.RawMessage(notRebootedHostData)
+		rec.Data = json.RawMessage(hostNotRebooted)
 	}
 	if conclusion.Halt != "" {
 		return c.haltBeforeResult(ctx, conclusion.Halt)
@@ -79,9 +82,9 @@ func amendResult(rec *journal.Record, conclusion rollout.Conclusion) {
 		markPermanent(rec)
 	}
 	if conclusion.Idle && rec.Outcome == lifecycle.OutcomeDone {
-		rec.Data = json.RawMessage(idleHostData)
+		rec.Data = json.RawMessage(hostIdle)
 		if conclusion.Verified {
-			rec.Data = json.RawMessage(verifiedHostData)
+			rec.Data = json.RawMessage(hostVerified)
 		}
 	}
 	if conclusion.Skipped && rec.Outcome == lifecycle.OutcomeDone {

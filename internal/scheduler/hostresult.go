@@ -181,16 +181,17 @@ func markPermanent(rec *journal.Record) {
 // endsIdle reports whether the result leaves the host done without any change. An idle run is not
 // enough, because an earlier attempt may have done the work.
 func (h *HostState) endsIdle(result journal.Record) bool {
-	isIdleRun := string(result.Data) == idleHostData || string(result.Data) == verifiedHostData
-	return isIdleRun && !h.MayBeChanged
+	verdict := hostVerdict(result.Data)
+	return (verdict == hostIdle || verdict == hostVerified) && !h.MayBeChanged
 }
 
 func (h *HostState) markEnded(rec journal.Record, now time.Time) {
+	verdict := hostVerdict(rec.Data)
 	h.Idle = h.endsIdle(rec)
-	h.hasNotTestedChange = h.Idle && string(rec.Data) == idleHostData
-	h.Rebooted = h.Rebooted || string(rec.Data) == rebootedHostData
+	h.hasNotTestedChange = h.Idle && verdict == hostIdle
+	h.Rebooted = h.Rebooted || verdict == hostRebooted
 	isDone := rec.Outcome == lifecycle.OutcomeDone
-	h.hasSkippedReboot = isDone && !h.Rebooted && string(rec.Data) == notRebootedHostData
+	h.hasSkippedReboot = isDone && !h.Rebooted && verdict == hostNotRebooted
 	if rec.Outcome != lifecycle.OutcomeSkipped && rec.State != lifecycle.StateRefused {
 		h.MayBeChanged = true
 		h.isUnfinished = rec.Outcome == lifecycle.OutcomeFailed

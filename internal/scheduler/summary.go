@@ -121,22 +121,26 @@ func (s *State) listFailures() (failures nameList) {
 
 // formatSummary describes the first failures and deferrals, and counts the nodes by outcome.
 func (c *coordinator) formatSummary() string {
-	counts := map[string]int{}
+	const canceled, left lifecycle.Outcome = "canceled", "left" // only in the summary
+	counts := map[lifecycle.Outcome]int{}
 	for i := range c.state.Hosts {
 		h := &c.state.Hosts[i]
 		switch {
 		case !IsNode(h.Host):
 		case h.State == lifecycle.StateCanceled && c.state.Canceled != "": // else only its run was canceled
-			counts["canceled"]++
+			counts[canceled]++
 		case h.Idle:
-			counts["skipped"]++
+			counts[lifecycle.OutcomeSkipped]++
 		default:
-			counts[cmp.Or(string(h.Outcome), "left")]++
+			counts[cmp.Or(h.Outcome, left)]++
 		}
 	}
 
 	var parts []string
-	for _, outcome := range []string{"done", "failed", "canceled", "deferred", "skipped", "left"} {
+	for _, outcome := range []lifecycle.Outcome{
+		lifecycle.OutcomeDone, lifecycle.OutcomeFailed, canceled, lifecycle.OutcomeDeferred,
+		lifecycle.OutcomeSkipped, left,
+	} {
 		if n := counts[outcome]; n > 0 {
 			parts = append(parts, fmt.Sprintf("%d %s", n, outcome))
 		}
