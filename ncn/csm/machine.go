@@ -16,7 +16,10 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/scriptdir"
 )
 
-//go:embed scripts/*.sh
+// iscsi-paths.sh becomes part of a quoted argument of pdsh, so it must contain neither an
+// apostrophe nor a percent sign.
+//
+//go:embed scripts/*.sh iscsi-paths.sh
 var scriptFiles embed.FS
 
 var scripts = scriptdir.Dir{Prefix: "csm.", Files: scriptFiles}

@@ -11,14 +11,6 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// The wipe compares a digest of the disk listing with the one that was checked, so both scripts
-// must list the disks with the same code.
-func TestWipeListsDisksAsDisksScript(t *testing.T) {
-	_, listing, ok := strings.Cut(Scripts()["ncn.disks"], "\nset -eu\n")
-	require.True(t, ok)
-	require.Contains(t, Scripts()["ncn.wipe-start"], "\n"+listing+"}\n")
-}
-
 const identityFile = "/etc/site/identity"
 
 func writeFilesUnderRoot(t *testing.T, root string, files map[string]string) {

@@ -11,7 +11,7 @@ import (
 // Without -d or -f, uutils' sync ignores its arguments and syncs every file system
 // (src/uu/sync/src/sync.rs), so a dead NFS server would block it.
 func TestNodeScriptsSyncOnlyTheirOwnFiles(t *testing.T) {
-	for _, pattern := range []string{"../../*/scripts/*.sh", "../*/*.sh", "../*/scripts/*.sh"} {
+	for _, pattern := range []string{"../../*/scripts/*.sh", "../../csm/*.sh", "../*/*.sh", "../*/scripts/*.sh"} {
 		paths, err := filepath.Glob(pattern)
 		require.NoError(t, err)
 		require.NotEmpty(t, paths, pattern)
