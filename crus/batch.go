@@ -17,65 +17,60 @@ type batcher struct {
 	linger func() time.Duration
 
 	mu   sync.Mutex
-	open map[string]*batch // by key: the batches that still accept nodes
+	open map[string]any // by key: each *batch[T] that still accepts nodes
 }
 
-type batch struct {
+type batch[T any] struct {
 	nodes   []string
 	done    chan struct{} // closed when results and err are set
-	results any
+	results []T
 	err     error
 }
 
 func newBatcher(linger func() time.Duration) *batcher {
-	return &batcher{linger: linger, open: map[string]*batch{}}
+	return &batcher{linger: linger, open: map[string]any{}}
 }
 
-// joinBatchAndWait adds a node to the open batch for key and returns the finished batch and the
-// node's index in it. The first node waits for others to join and then calls f for all of them.
-// Because the call starts after every node has joined, no node gets a stale response.
-func (b *batcher) joinBatchAndWait(ctx context.Context, key, node string, f func([]string) (any, error)) (*batch, int) {
+// batchQuery adds a node to the open batch for key and returns the node's result. The first node
+// waits for others to join and then calls f, which returns one result per node. Because the call
+// starts after every node has joined, no node gets a stale response.
+func (b *batcher) batchQuery[T any](
+	ctx context.Context, key, node string, f func(nodes []string) ([]T, error),
+) (zero T, err error) {
 	b.mu.Lock()
-	joined := b.open[key]
-	if joined == nil {
-		joined = &batch{done: make(chan struct{}), err: lifecycle.Internal.Errorf("the call %q panicked", key)}
+	joined, isOpen := b.open[key].(*batch[T])
+	if !isOpen {
+		joined = &batch[T]{done: make(chan struct{}), err: lifecycle.Internal.Errorf("the call %q panicked", key)}
 		b.open[key] = joined
 	}
 	i := len(joined.nodes)
 	joined.nodes = append(joined.nodes, node)
 	b.mu.Unlock()
 
-	if i > 0 {
+	if isOpen {
 		<-joined.done // all runs of an owner end with the same context
-		return joined, i
+	} else {
+		defer close(joined.done)
+		_ = clock.Sleep(ctx, b.linger())
+		b.mu.Lock()
+		delete(b.open, key)
+		b.mu.Unlock()
+		joined.results, joined.err = f(joined.nodes)
 	}
 
-	defer close(joined.done)
-	_ = clock.Sleep(ctx, b.linger())
-	b.mu.Lock()
-	delete(b.open, key)
-	b.mu.Unlock()
-	joined.results, joined.err = f(joined.nodes)
-	return joined, i
+	switch {
+	case joined.err != nil:
+		return zero, joined.err
+	case len(joined.results) != len(joined.nodes):
+		return zero, lifecycle.Internal.Errorf("%d responses for %d nodes", len(joined.results), len(joined.nodes))
+	}
+	return joined.results[i], nil
 }
 
 // batchUpdate calls f once for all nodes that use the same key at about the same time.
 func (b *batcher) batchUpdate(ctx context.Context, key, node string, f func(nodes []string) error) error {
-	joined, _ := b.joinBatchAndWait(ctx, key, node, func(nodes []string) (any, error) { return nil, f(nodes) })
-	return joined.err
-}
-
-// queryNodeInBatch is like [batcher.batchUpdate], for a function that returns one result per node.
-func queryNodeInBatch[T any](
-	ctx context.Context, b *batcher, key, node string, f func([]string) ([]T, error),
-) (v T, err error) {
-	joined, i := b.joinBatchAndWait(ctx, key, node, func(nodes []string) (any, error) { return f(nodes) })
-	results, _ := joined.results.([]T)
-	switch {
-	case joined.err != nil:
-		return v, joined.err
-	case len(results) != len(joined.nodes):
-		return v, lifecycle.Internal.Errorf("%d responses for %d nodes", len(results), len(joined.nodes))
-	}
-	return results[i], nil
+	_, err := b.batchQuery(ctx, key, node, func(nodes []string) ([]struct{}, error) {
+		return make([]struct{}, len(nodes)), f(nodes)
+	})
+	return err
 }

@@ -19,7 +19,7 @@ const raceWarning = "the node was in service during its reboot, so a job may hav
 
 func (n *nodeRun) readBootStatus(ctx context.Context) (BootStatus, error) {
 	id := loadStepResult[turn](ctx, stepDrain).Request
-	return queryNodeInBatch(ctx, n.batcher, "status "+id, n.name, func(nodes []string) ([]BootStatus, error) {
+	return n.batcher.batchQuery(ctx, "status "+id, n.name, func(nodes []string) ([]BootStatus, error) {
 		return n.Boot.Status(ctx, id, nodes)
 	})
 }
