@@ -1,6 +1,7 @@
 package ncn_test
 
 import (
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 
@@ -32,10 +33,14 @@ func TestSharedReadsSaveCallsOnlyWithinOneSite(t *testing.T) {
 		cluster := fakes.NewCluster(t, fakes.Layout{Kubeadm: true, Masters: 1, Workers: 3})
 		site, reads := cluster.Site(), ncn.SharedReads()
 		otherSite := *site
-		countCalls := func(s *ncn.Site) int {
-			before := len(cluster.Calls())
+		var calls atomic.Int64
+		cluster.OnCall(func(fakes.Call) error {
+			calls.Add(1)
+			return nil
+		}, nil)
+		countCalls := func(s *ncn.Site) int64 {
 			require.NoError(t, ncn.CheckSafeToDisrupt(t.Context(), s.Host("worker1"), reads))
-			return len(cluster.Calls()) - before
+			return calls.Swap(0)
 		}
 
 		first, second, atOtherSite := countCalls(site), countCalls(site), countCalls(&otherSite)

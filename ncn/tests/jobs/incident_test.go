@@ -176,9 +176,8 @@ func (in *incident) otherWorker() string {
 func (in *incident) runningImage() ncn.ImageRef {
 	states, err := in.Site.NodeStates(in.T.Context(), in.node)
 	require.NoError(in.T, err)
-	image := states[0].RunningImage
-	at := strings.LastIndex(image, "/")
-	return ncn.ImageRef{Path: image[:at], Version: image[at+1:]}
+	path, version, _ := strings.CutLast(states[0].RunningImage, "/")
+	return ncn.ImageRef{Path: path, Version: version}
 }
 
 // upgradeSpec upgrades the node and then its peers.
