@@ -19,7 +19,7 @@ import (
 // iscsi-paths.sh becomes part of a quoted argument of pdsh, so it must contain neither an
 // apostrophe nor a percent sign.
 //
-//go:embed scripts/*.sh iscsi-paths.sh
+//go:embed scripts/*.sh *.sh
 var scriptFiles embed.FS
 
 var scripts = scriptdir.Dir{Prefix: "csm.", Files: scriptFiles}

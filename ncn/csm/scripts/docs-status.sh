@@ -3,10 +3,5 @@
 set -eu
 IFS= read -r name
 IFS= read -r nevra
-for have in $(rpm -q --queryformat '%{NEVRA} ' "$name"); do
-  if [ "$have" = "$nevra" ]; then
-    printf 'installed\n'
-    exit 0
-  fi
-done
+. exit-if-installed.sh
 printf 'absent\n'

@@ -17,11 +17,6 @@ if [ "$(sha256sum <"$file")" != "$digest  -" ]; then
   exit 65
 fi
 rpm --force -Uvh "$file" >&2 || exit 75
-for have in $(rpm -q --queryformat '%{NEVRA} ' "$name"); do
-  if [ "$have" = "$nevra" ]; then
-    printf 'installed\n'
-    exit 0
-  fi
-done
+. exit-if-installed.sh
 printf 'rpm does not have %s after it installed it\n' "$nevra" >&2
 exit 65
