@@ -83,7 +83,7 @@ func TestCreate(t *testing.T) {
 	require.NoError(t, err)
 	packed := store.objects[store.archiveKey(prefix)]
 	want := backup.Manifest{
-		Version: 1, Host: "ncn-w001", XName: "x3000c0s7b0n0", Run: "run-1", Created: created, Archive: m.Archive,
+		Version: 2, Host: "ncn-w001", XName: "x3000c0s7b0n0", Run: "run-1", Created: created, Archive: m.Archive,
 		Bytes: int64(len(data)), ArchiveBytes: int64(len(packed)), ArchiveSHA256: hexSum(packed),
 		Absent: []string{"root/.ssh/config"}, Sum: m.Sum,
 		Entries: []backup.Entry{

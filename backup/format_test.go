@@ -38,27 +38,24 @@ func buildTarWithAttribute(t *testing.T, name string) []byte {
 	return buildTarWithPAXRecord(t, "SCHILY.xattr."+name, "v", fileEntry("f", "x"))
 }
 
-func TestOnlyAttributesAndHolesNeedTheSecondFormat(t *testing.T) {
-	tests := map[string]struct {
-		tar     []byte
-		version int
-	}{
-		"plain files":    {buildTar(t, sshDir...), 1},
-		"SELinux label":  {buildTarWithAttribute(t, "security.selinux"), 1},
-		"user attribute": {buildTarWithAttribute(t, "user.k"), 2},
-		"capability":     {buildTarWithAttribute(t, "security.capability"), 2},
-		"holes":          {buildSparseTar(t, 100<<30, "image"), 2},
+func TestEveryBackupHasTheCurrentFormat(t *testing.T) {
+	tests := map[string][]byte{
+		"plain files":    buildTar(t, sshDir...),
+		"SELinux label":  buildTarWithAttribute(t, "security.selinux"),
+		"user attribute": buildTarWithAttribute(t, "user.k"),
+		"capability":     buildTarWithAttribute(t, "security.capability"),
+		"holes":          buildSparseTar(t, 100<<30, "image"),
 	}
-	for name, tt := range tests {
+	for name, archive := range tests {
 		t.Run(name, func(t *testing.T) {
 			store := newMemoryStore()
-			created := mustCreate(t, store, tt.tar)
+			created := mustCreate(t, store, archive)
 
 			verified, err := backup.Verify(t.Context(), store, prefix)
 
 			require.NoError(t, err)
 			require.Equal(t, created, verified)
-			require.Equal(t, tt.version, verified.Version)
+			require.Equal(t, 2, verified.Version)
 		})
 	}
 }
@@ -160,6 +157,21 @@ func TestFirstFormatKeepsItsRules(t *testing.T) {
 			require.Equal(t, tt.isAccepted, err == nil, "error: %v", err)
 		})
 	}
+}
+
+func TestBackupInTheFirstFormatIsRestoredAndPruned(t *testing.T) {
+	store := newRetentionFixture(t, "111")
+	dir := filepath.Join(t.TempDir(), "out")
+
+	m, extractErr := backup.Extract(t.Context(), store, store.prefixes[0], dir)
+	results, pruneErr := backup.ApplyRetentionPolicy(t.Context(), store, info.Host, backup.RetentionPolicy{KeepLast: 1})
+
+	require.NoError(t, extractErr)
+	require.Equal(t, 1, m.Version)
+	require.FileExists(t, filepath.Join(dir, m.Entries[len(m.Entries)-1].Path))
+	require.NoError(t, pruneErr)
+	require.Equal(t, "gGG", formatRetentionResults(results))
+	require.Equal(t, "+--", store.describeRemaining())
 }
 
 func TestRestoreOfAVerifiedBackupNoticesLaterDamage(t *testing.T) {

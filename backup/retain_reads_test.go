@@ -59,7 +59,7 @@ func TestRetainKeepsUnknownFormats(t *testing.T) {
 		"new field":                  {`"host"`, `"future":1,"host"`, true, "gn"},
 		"new field of an entry":      {`"path"`, `"future":1,"path"`, true, "gn"},
 		"new type of a field":        {`"uid":0`, `"uid":"root"`, true, "gn"},
-		"new version, other sum":     {`"version":1`, `"version":99,"absent":{}`, false, "gn"},
+		"new version, other sum":     {`"version":2`, `"version":99,"absent":{}`, false, "gn"},
 		"damage is not a new format": {`"host"`, `"hosu"`, false, "gD"},
 	}
 	for name, tt := range tests {

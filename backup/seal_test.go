@@ -79,7 +79,7 @@ func TestSealed(t *testing.T) {
 
 	m := mustCreate(t, store, data)
 	require.Empty(t, cmp.Diff(backup.Manifest{
-		Version: 1, Host: info.Host, XName: info.XName, Run: info.Run, Created: created, Archive: m.Archive,
+		Version: 2, Host: info.Host, XName: info.XName, Run: info.Run, Created: created, Archive: m.Archive,
 		Bytes: int64(len(data)), SHA256: hexSum(data),
 		ArchiveBytes:  int64(len(store.objects[store.archiveKey(prefix)])),
 		ArchiveSHA256: hexSum(store.objects[store.archiveKey(prefix)]), Sum: m.Sum,
