@@ -10,8 +10,8 @@ import (
 )
 
 // Version is the version of the record format that this package writes. A record in a newer format
-// is refused. Unknown fields are ignored, so that an older program can still end a job. Increment
-// Version when adding a field that readers must not ignore.
+// is refused. Unknown fields are ignored, so that a job that has them can still be canceled.
+// Increment Version when adding a field that readers must not ignore.
 const Version = 1
 
 // Journal stores the records of runs, and locks their targets. The records are the audit log, the

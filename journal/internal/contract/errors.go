@@ -40,5 +40,5 @@ func RunNotFoundError(run string) error {
 // NewerFormatError refuses data in a format that this version cannot read.
 func NewerFormatError(version, known int) error {
 	return lifecycle.Precondition.Errorf("written by a newer version of this library (format %d, this one reads up to "+
-		"%d): nothing was changed; use the newer program", version, known)
+		"%d): nothing was changed; upgrade this program", version, known)
 }
