@@ -13,27 +13,6 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// PostgresLeadersOn returns the Postgres clusters, as namespace/name, whose leader
-// [MovePostgresLeaders] would move off the node. It returns Invalid for a nil api or an invalid
-// node name, and passes on errors from api.
-func PostgresLeadersOn(ctx context.Context, api kube.API, node string) ([]string, error) {
-	if err := checkKubeAPINotNil(api); err != nil {
-		return nil, err
-	}
-	if err := lifecycle.CheckName(node); err != nil {
-		return nil, err
-	}
-
-	clusters, nodes, err := listPostgresAndNodes(ctx, api, node)
-	var names []string
-	for _, c := range clusters {
-		if c.needsSwitchover(nodes[node]) {
-			names = append(names, c.String())
-		}
-	}
-	return names, lifecycle.Wrap(err, node)
-}
-
 // MovePostgresLeaders switches every Patroni leader on the node over to a healthy replica, and
 // waits until that replica is the leader. The replica must be on another node that is ready and not
 // being drained. Nothing is done if the node is not ready, or for a cluster whose instances are all

@@ -32,9 +32,6 @@ func TestPostgresLeaderMovesToAnUncordonedNode(t *testing.T) {
 		cluster := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 3})
 		from, cordoned := pgNode(t, cluster, "master"), pgNode(t, cluster, "replica")
 		cluster.Kubernetes().Cordon(cordoned, "alice")
-		names, err := database.PostgresLeadersOn(t.Context(), cluster.Kube(), from)
-		require.NoError(t, err)
-		require.Equal(t, []string{"services/cray-smd-postgres"}, names)
 
 		cluster.LoseReply(fakes.KubeCreateObject.On(""))
 		require.NoError(t, moveLeaders(t, cluster, from))
