@@ -163,11 +163,13 @@ func TestBackupInTheFirstFormatIsRestoredAndPruned(t *testing.T) {
 	store := newRetentionFixture(t, "111")
 	dir := filepath.Join(t.TempDir(), "out")
 
-	m, extractErr := backup.Extract(t.Context(), store, store.prefixes[0], dir)
+	m, verifyErr := backup.Verify(t.Context(), store, store.prefixes[0])
+	_, extractErr := backup.Extract(t.Context(), store, store.prefixes[0], dir)
 	results, pruneErr := backup.ApplyRetentionPolicy(t.Context(), store, info.Host, backup.RetentionPolicy{KeepLast: 1})
 
-	require.NoError(t, extractErr)
+	require.NoError(t, verifyErr)
 	require.Equal(t, 1, m.Version)
+	require.NoError(t, extractErr)
 	require.FileExists(t, filepath.Join(dir, m.Entries[len(m.Entries)-1].Path))
 	require.NoError(t, pruneErr)
 	require.Equal(t, "gGG", formatRetentionResults(results))

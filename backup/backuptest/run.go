@@ -5,16 +5,9 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
 )
-
-// TB is the part of testing.TB that the suite uses. Fatalf must not return.
-type TB interface {
-	Helper()
-	Context() context.Context
-	Errorf(format string, args ...any)
-	Fatalf(format string, args ...any)
-}
 
 // Config configures the suite. The zero Config is valid.
 type Config struct {
@@ -32,7 +25,7 @@ type suite struct {
 
 // Run tests store, and reports each failure to tb with the name of the case. The store may contain
 // other objects, but none under cfg.Prefix. Run removes its objects.
-func Run(ctx context.Context, tb TB, store backup.Store, cfg Config) {
+func Run(ctx context.Context, tb lifecycle.TB, store backup.Store, cfg Config) {
 	tb.Helper()
 	cfg.Prefix = cmp.Or(cfg.Prefix, "backuptest")
 	cfg.LargeObjectBytes = cmp.Or(cfg.LargeObjectBytes, 32<<20)

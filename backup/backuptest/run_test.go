@@ -19,8 +19,8 @@ import (
 
 // recordingTB records the failures that the suite reports.
 type recordingTB struct {
-	backuptest.TB // nil: the suite calls only Helper and Errorf
-	failures      []string
+	lifecycle.TB // nil: the suite calls only Helper and Errorf
+	failures     []string
 }
 
 func (*recordingTB) Helper() {}
