@@ -27,7 +27,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // recordingTB records failures of the suite, to test that the suite finds faults.
 type recordingTB struct {
-	bsstest.TB
+	lifecycle.TB
 	failures []string
 }
 

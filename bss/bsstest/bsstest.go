@@ -14,14 +14,6 @@ import (
 	"github.com/ncnkit/lifecycle/internal/conformance"
 )
 
-// TB is the part of testing.TB that the suite uses. Fatalf must not return.
-type TB interface {
-	Helper()
-	Context() context.Context
-	Errorf(format string, args ...any)
-	Fatalf(format string, args ...any)
-}
-
 // Harness is the API under test, plus a function for the one operation that the API does not offer.
 type Harness struct {
 	API bss.API // must be empty
@@ -30,7 +22,7 @@ type Harness struct {
 }
 
 // Run runs all checks, calling open for a new Harness each time.
-func Run(tb TB, open func() Harness) {
+func Run(tb lifecycle.TB, open func() Harness) {
 	tb.Helper()
 	for _, c := range listChecks() {
 		c.run(conformance.WithPrefix(tb, c.name), open())
@@ -39,7 +31,7 @@ func Run(tb TB, open func() Harness) {
 
 type check struct {
 	name string
-	run  func(TB, Harness)
+	run  func(lifecycle.TB, Harness)
 }
 
 func listChecks() []check {
@@ -82,14 +74,14 @@ func newSampleEntry() bss.Entry {
 	}
 }
 
-func mustPut(tb TB, api bss.API, e bss.Entry) {
+func mustPut(tb lifecycle.TB, api bss.API, e bss.Entry) {
 	tb.Helper()
 	if err := api.Put(tb.Context(), e); err != nil {
 		tb.Fatalf("Put: %v", err)
 	}
 }
 
-func mustPatch(tb TB, api bss.API, p bss.Patch) {
+func mustPatch(tb lifecycle.TB, api bss.API, p bss.Patch) {
 	tb.Helper()
 	if err := api.Patch(tb.Context(), p); err != nil {
 		tb.Fatalf("Patch: %v", err)
@@ -97,7 +89,7 @@ func mustPatch(tb TB, api bss.API, p bss.Patch) {
 }
 
 // assertStoredEntry compares the entry of a host with e. Empty and missing maps are equal.
-func assertStoredEntry(tb TB, api bss.API, e bss.Entry) {
+func assertStoredEntry(tb lifecycle.TB, api bss.API, e bss.Entry) {
 	tb.Helper()
 	got, err := api.Get(tb.Context(), e.Hosts[0])
 	if err != nil {
@@ -108,7 +100,7 @@ func assertStoredEntry(tb TB, api bss.API, e bss.Entry) {
 	}
 }
 
-func mustMarshalEntry(tb TB, e bss.Entry) string {
+func mustMarshalEntry(tb lifecycle.TB, e bss.Entry) string {
 	tb.Helper()
 	b, err := json.Marshal(e)
 	if err != nil {
@@ -117,14 +109,14 @@ func mustMarshalEntry(tb TB, e bss.Entry) string {
 	return string(b)
 }
 
-func assertErrorKind(tb TB, what string, err error, kind lifecycle.Kind) {
+func assertErrorKind(tb lifecycle.TB, what string, err error, kind lifecycle.Kind) {
 	tb.Helper()
 	if !errors.Is(err, kind) {
 		tb.Errorf("%s: got error %v, want one of kind %q", what, err, kind)
 	}
 }
 
-func testMissingEntry(tb TB, h Harness) {
+func testMissingEntry(tb lifecycle.TB, h Harness) {
 	ctx := tb.Context()
 	_, err := h.API.Get(ctx, node)
 	assertErrorKind(tb, "Get", err, lifecycle.NotFound)
@@ -138,7 +130,7 @@ func testMissingEntry(tb TB, h Harness) {
 	assertErrorKind(tb, "Update", err, lifecycle.NotFound)
 }
 
-func testInvalidNames(tb TB, h Harness) {
+func testInvalidNames(tb lifecycle.TB, h Harness) {
 	ctx := tb.Context()
 	mustPut(tb, h.API, newSampleEntry())
 
@@ -154,7 +146,7 @@ func testInvalidNames(tb TB, h Harness) {
 	assertStoredEntry(tb, h.API, newSampleEntry())
 }
 
-func testCanceledContext(tb TB, h Harness) {
+func testCanceledContext(tb lifecycle.TB, h Harness) {
 	mustPut(tb, h.API, newSampleEntry())
 	ctx, cancel := context.WithCancel(tb.Context())
 	cancel()
@@ -163,7 +155,7 @@ func testCanceledContext(tb TB, h Harness) {
 	assertErrorKind(tb, "Get", err, lifecycle.Canceled)
 }
 
-func testPutCreates(tb TB, h Harness) {
+func testPutCreates(tb lifecycle.TB, h Harness) {
 	global := bss.Entry{
 		Hosts:     []string{bss.Global},
 		CloudInit: bss.CloudInit{MetaData: map[string]any{"first-master-hostname": "ncn-m001"}},
@@ -175,7 +167,7 @@ func testPutCreates(tb TB, h Harness) {
 	assertStoredEntry(tb, h.API, newSampleEntry())
 }
 
-func testPutReplaces(tb TB, h Harness) {
+func testPutReplaces(tb lifecycle.TB, h Harness) {
 	mustPut(tb, h.API, newSampleEntry())
 
 	only := bss.Entry{Hosts: []string{node}, Params: "only=this"}
@@ -183,7 +175,7 @@ func testPutReplaces(tb TB, h Harness) {
 	assertStoredEntry(tb, h.API, only)
 }
 
-func testPutNeedsOneHost(tb TB, h Harness) {
+func testPutNeedsOneHost(tb lifecycle.TB, h Harness) {
 	assertErrorKind(tb, "Put without a host", h.API.Put(tb.Context(), bss.Entry{Params: "a=b"}), lifecycle.Invalid)
 	assertErrorKind(tb, "Put with two", h.API.Put(tb.Context(), bss.Entry{Hosts: []string{node, bss.Global}}),
 		lifecycle.Invalid)
@@ -192,7 +184,7 @@ func testPutNeedsOneHost(tb TB, h Harness) {
 	assertErrorKind(tb, "Get", err, lifecycle.NotFound)
 }
 
-func testPatchScalars(tb TB, h Harness) {
+func testPatchScalars(tb lifecycle.TB, h Harness) {
 	mustPut(tb, h.API, newSampleEntry())
 
 	e := newSampleEntry()
@@ -205,7 +197,7 @@ func testPatchScalars(tb TB, h Harness) {
 	assertStoredEntry(tb, h.API, e)
 }
 
-func testPatchDoesNotClear(tb TB, h Harness) {
+func testPatchDoesNotClear(tb lifecycle.TB, h Harness) {
 	mustPut(tb, h.API, newSampleEntry())
 
 	mustPatch(tb, h.API, bss.Patch{Host: node})
@@ -216,7 +208,7 @@ func testPatchDoesNotClear(tb TB, h Harness) {
 	assertStoredEntry(tb, h.API, newSampleEntry())
 }
 
-func testPatchMergesCloudInit(tb TB, h Harness) {
+func testPatchMergesCloudInit(tb lifecycle.TB, h Harness) {
 	mustPut(tb, h.API, newSampleEntry())
 
 	mustPatch(tb, h.API, bss.Patch{Host: node, CloudInit: json.RawMessage(
@@ -230,13 +222,13 @@ func testPatchMergesCloudInit(tb TB, h Harness) {
 	assertStoredEntry(tb, h.API, e)
 }
 
-func testPatchIgnoresNull(tb TB, h Harness) {
+func testPatchIgnoresNull(tb lifecycle.TB, h Harness) {
 	mustPut(tb, h.API, newSampleEntry())
 	mustPatch(tb, h.API, bss.Patch{Host: node, CloudInit: json.RawMessage(`{"meta-data":null,"user-data":null}`)})
 	assertStoredEntry(tb, h.API, newSampleEntry())
 }
 
-func testPatchChangesValueType(tb TB, h Harness) {
+func testPatchChangesValueType(tb lifecycle.TB, h Harness) {
 	mustPut(tb, h.API, newSampleEntry())
 
 	mustPatch(tb, h.API, bss.Patch{
@@ -249,7 +241,7 @@ func testPatchChangesValueType(tb TB, h Harness) {
 	assertStoredEntry(tb, h.API, e)
 }
 
-func testNumbersKeepText(tb TB, h Harness) {
+func testNumbersKeepText(tb lifecycle.TB, h Harness) {
 	mustPut(tb, h.API, bss.Entry{
 		Hosts: []string{bss.Global}, CloudInit: bss.CloudInit{MetaData: map[string]any{"mtu": 1376}},
 	})
@@ -266,7 +258,7 @@ func testNumbersKeepText(tb TB, h Harness) {
 	}
 }
 
-func testEntriesAreCopied(tb TB, h Harness) {
+func testEntriesAreCopied(tb lifecycle.TB, h Harness) {
 	mine := newSampleEntry()
 	mustPut(tb, h.API, mine)
 	mine.CloudInit.MetaData["nested"].(map[string]any)["a"] = "changed after Put"
@@ -287,7 +279,7 @@ func testEntriesAreCopied(tb TB, h Harness) {
 	assertStoredEntry(tb, h.API, newSampleEntry())
 }
 
-func testLastFetch(tb TB, h Harness) {
+func testLastFetch(tb lifecycle.TB, h Harness) {
 	ctx := tb.Context()
 	mustPut(tb, h.API, newSampleEntry())
 
@@ -314,7 +306,7 @@ func testLastFetch(tb TB, h Harness) {
 	}
 }
 
-func testUpdate(tb TB, h Harness) {
+func testUpdate(tb lifecycle.TB, h Harness) {
 	mustPut(tb, h.API, newSampleEntry())
 	edit := func(e *bss.Entry) error {
 		e.Kernel = "s3://boot-images/b/kernel"
@@ -335,7 +327,7 @@ func testUpdate(tb TB, h Harness) {
 	assertStoredEntry(tb, h.API, e)
 }
 
-func testConcurrentUpdates(tb TB, h Harness) {
+func testConcurrentUpdates(tb lifecycle.TB, h Harness) {
 	mustPut(tb, h.API, newSampleEntry())
 	e := newSampleEntry()
 
@@ -358,7 +350,7 @@ func testConcurrentUpdates(tb TB, h Harness) {
 	assertStoredEntry(tb, h.API, e)
 }
 
-func testLock(tb TB, h Harness) {
+func testLock(tb lifecycle.TB, h Harness) {
 	unlock, err := h.API.Lock(tb.Context(), node)
 	if err != nil {
 		tb.Fatalf("Lock: %v", err)
@@ -373,7 +365,7 @@ func testLock(tb TB, h Harness) {
 	}
 }
 
-func testArmAndDisarm(tb TB, h Harness) {
+func testArmAndDisarm(tb lifecycle.TB, h Harness) {
 	mustPut(tb, h.API, newSampleEntry())
 	steps := []struct {
 		name  string

@@ -13,7 +13,7 @@ import (
 
 // Boot checks an implementation of [crus.Boot]. It reboots exactly two of the nodes, so drain them
 // first.
-func Boot(tb TB, b crus.Boot, s Site) {
+func Boot(tb lifecycle.TB, b crus.Boot, s Site) {
 	tb.Helper()
 	if s.BootID == nil {
 		tb.Fatalf("cannot check which nodes reboot; set Site.BootID")
@@ -52,7 +52,7 @@ func Boot(tb TB, b crus.Boot, s Site) {
 }
 
 // requestTwoReboots reboots the first two nodes, and checks what the service reports about them.
-func requestTwoReboots(tb TB, b crus.Boot, s Site) {
+func requestTwoReboots(tb lifecycle.TB, b crus.Boot, s Site) {
 	tb.Helper()
 	ctx := tb.Context()
 	requireNoError(tb, "a template", b.CheckCanBoot(ctx, s.Template, s.Nodes))

@@ -10,21 +10,12 @@
 package crustest
 
 import (
-	"context"
 	"slices"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/crus"
 )
-
-// TB is the part of testing.TB that the suite uses. Fatalf must not return.
-type TB interface {
-	Helper()
-	Context() context.Context
-	Errorf(format string, args ...any)
-	Fatalf(format string, args ...any)
-}
 
 // Site describes the resources that the tests may use.
 type Site struct {
@@ -43,14 +34,14 @@ type Site struct {
 	StartJob func(node string) error
 }
 
-func requireNoError(tb TB, what string, err error) {
+func requireNoError(tb lifecycle.TB, what string, err error) {
 	tb.Helper()
 	if err != nil {
 		tb.Fatalf("%s: %v", what, err)
 	}
 }
 
-func assertErrorKind(tb TB, what string, err error, kind lifecycle.Kind) {
+func assertErrorKind(tb lifecycle.TB, what string, err error, kind lifecycle.Kind) {
 	tb.Helper()
 	if lifecycle.KindOf(err) != kind {
 		tb.Errorf("%s: want an error of kind %q, got %v", what, kind, err)
@@ -58,7 +49,7 @@ func assertErrorKind(tb TB, what string, err error, kind lifecycle.Kind) {
 }
 
 // Groups checks an implementation of [crus.Groups]. The group is empty again afterwards.
-func Groups(tb TB, g crus.Groups, s Site) {
+func Groups(tb lifecycle.TB, g crus.Groups, s Site) {
 	tb.Helper()
 	ctx := tb.Context()
 

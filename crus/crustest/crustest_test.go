@@ -27,7 +27,7 @@ func (v *verdict) Errorf(string, ...any) { v.hasFailed = true }
 func (v *verdict) Fatalf(string, ...any) { v.hasFailed = true; runtime.Goexit() }
 
 // rejects reports whether a suite fails. It runs in its own goroutine, which Fatalf ends.
-func rejects(t *testing.T, run func(crustest.TB)) bool {
+func rejects(t *testing.T, run func(lifecycle.TB)) bool {
 	result := &verdict{T: t}
 	var suite sync.WaitGroup
 	suite.Go(func() { run(result) })
@@ -91,7 +91,7 @@ func TestBootSuiteComparesTheNodesThatHaveRebooted(t *testing.T) {
 				require.NoError(t, cluster.Slurm().Drain(t.Context(), site.Nodes, "test"))
 				boot := fixedBoot{cluster.BOS(), site.Nodes[:tt.rebooted], map[string]crus.BootState{}}
 
-				isRejected := rejects(t, func(tb crustest.TB) { crustest.Boot(tb, boot, site) })
+				isRejected := rejects(t, func(tb lifecycle.TB) { crustest.Boot(tb, boot, site) })
 
 				require.Equal(t, tt.wantRejected, isRejected)
 			})
@@ -127,7 +127,7 @@ func TestWLMSuiteRejectsBusyNodesThatAreReportedAsIdle(t *testing.T) {
 				cluster, site := newSite(t)
 				wlm := misreportingWLM{cluster.Slurm(), change}
 
-				require.True(t, rejects(t, func(tb crustest.TB) { crustest.WLM(tb, wlm, site) }))
+				require.True(t, rejects(t, func(tb lifecycle.TB) { crustest.WLM(tb, wlm, site) }))
 			})
 		})
 	}
@@ -139,7 +139,7 @@ func TestSuitesDoNotPassWithoutTheirEvidence(t *testing.T) {
 		site.BootID = nil
 		site.StartJob = nil
 
-		require.True(t, rejects(t, func(tb crustest.TB) { crustest.WLM(tb, cluster.Slurm(), site) }))
-		require.True(t, rejects(t, func(tb crustest.TB) { crustest.Boot(tb, cluster.BOS(), site) }))
+		require.True(t, rejects(t, func(tb lifecycle.TB) { crustest.WLM(tb, cluster.Slurm(), site) }))
+		require.True(t, rejects(t, func(tb lifecycle.TB) { crustest.Boot(tb, cluster.BOS(), site) }))
 	})
 }

@@ -10,7 +10,7 @@ import (
 )
 
 // WLM checks an implementation of [crus.WLM]. The nodes are in service afterwards.
-func WLM(tb TB, w crus.WLM, s Site) {
+func WLM(tb lifecycle.TB, w crus.WLM, s Site) {
 	tb.Helper()
 	if s.StartJob == nil {
 		tb.Fatalf("cannot check that a node with a job is reported as busy; set Site.StartJob")
@@ -25,7 +25,7 @@ func WLM(tb TB, w crus.WLM, s Site) {
 
 // wlmSuite holds the stages of [WLM]. Each stage leaves the nodes in service.
 type wlmSuite struct {
-	tb   TB
+	tb   lifecycle.TB
 	wlm  crus.WLM
 	site Site
 }

@@ -11,14 +11,6 @@ import (
 	"github.com/ncnkit/lifecycle/etcd"
 )
 
-// TB is the part of testing.TB that the suite uses. Fatalf must not return.
-type TB interface {
-	Helper()
-	Context() context.Context
-	Errorf(format string, args ...any)
-	Fatalf(format string, args ...any)
-}
-
 // Nodes controls the machines of the members, by member name.
 type Nodes interface {
 	Start(node string) error  // starts etcd, to join the existing cluster if its data directory is empty
@@ -29,7 +21,7 @@ type Nodes interface {
 }
 
 // Run tests a cluster of three healthy members, and leaves it with three healthy members.
-func Run(tb TB, cluster etcd.Cluster, nodes Nodes) {
+func Run(tb lifecycle.TB, cluster etcd.Cluster, nodes Nodes) {
 	tb.Helper()
 	s := suite{TB: tb, cluster: cluster, nodes: nodes}
 	members := s.waitAllHealthy()
@@ -53,7 +45,7 @@ const (
 )
 
 type suite struct {
-	TB
+	lifecycle.TB
 	cluster etcd.Cluster
 	nodes   Nodes
 }

@@ -2,24 +2,16 @@
 package conformance
 
 import (
-	"context"
 	"fmt"
+
+	"github.com/ncnkit/lifecycle"
 )
 
-// TB is the part of testing.TB that the suites use, so that they need not link package testing.
-// Fatalf does not return.
-type TB interface {
-	Helper()
-	Context() context.Context
-	Errorf(format string, args ...any)
-	Fatalf(format string, args ...any)
-}
-
 // WithPrefix returns a TB that prefixes its messages with the name of a check.
-func WithPrefix(tb TB, name string) TB { return prefixedTB{tb, name} }
+func WithPrefix(tb lifecycle.TB, name string) lifecycle.TB { return prefixedTB{tb, name} }
 
 type prefixedTB struct {
-	TB
+	lifecycle.TB
 	name string
 }
 

@@ -13,14 +13,6 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// TB is the part of testing.TB that the suite uses. Fatalf must not return.
-type TB interface {
-	Helper()
-	Context() context.Context
-	Errorf(format string, args ...any)
-	Fatalf(format string, args ...any)
-}
-
 // Harness holds the API under test, and setup functions for what kube.API itself cannot do.
 type Harness struct {
 	API kube.API
@@ -52,7 +44,7 @@ type check struct {
 }
 
 // Run runs all checks sequentially.
-func Run(tb TB, h Harness) {
+func Run(tb lifecycle.TB, h Harness) {
 	tb.Helper()
 	for _, c := range listChecks() {
 		c.runOn(tb, h)
@@ -60,7 +52,7 @@ func Run(tb TB, h Harness) {
 }
 
 // runOn runs the check. Checks can be repeated on the same cluster, because they use new names.
-func (c check) runOn(tb TB, h Harness) {
+func (c check) runOn(tb lifecycle.TB, h Harness) {
 	tb.Helper()
 	h.Namespace = cmp.Or(h.Namespace, "kubetest")
 	h.Timeout = cmp.Or(h.Timeout, 10*time.Second)
@@ -111,7 +103,7 @@ func listChecks() []check {
 
 // suite is one running check.
 type suite struct {
-	TB
+	lifecycle.TB
 	Harness
 	prefix string
 }

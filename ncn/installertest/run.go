@@ -15,13 +15,6 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// TB is the part of testing.TB that the suite uses.
-type TB interface {
-	Helper()
-	Context() context.Context
-	Errorf(format string, args ...any)
-}
-
 // Harness describes the installer that [Run] tests. Installer and Order are required. Tests that
 // need another field are skipped if it is not set.
 type Harness struct {
@@ -46,7 +39,7 @@ type Harness struct {
 }
 
 // Run tests h.Installer. After Run, the node is disarmed.
-func Run(tb TB, h Harness) {
+func Run(tb lifecycle.TB, h Harness) {
 	tb.Helper()
 	if h.Installer == nil || h.Order.Node.Name == "" {
 		tb.Errorf("the harness is incomplete: set Installer and Order.Node")

@@ -1,5 +1,7 @@
 package runnertest
 
+import "github.com/ncnkit/lifecycle"
+
 // CheckNames returns the names of all checks.
 func CheckNames() (names []string) {
 	for _, c := range listChecks() {
@@ -9,7 +11,7 @@ func CheckNames() (names []string) {
 }
 
 // RunCheck runs only the named check.
-func RunCheck(tb TB, h Harness, name string) {
+func RunCheck(tb lifecycle.TB, h Harness, name string) {
 	for _, c := range listChecks() {
 		if c.name == name {
 			c.runOn(tb, h)

@@ -12,14 +12,6 @@ import (
 	"github.com/ncnkit/lifecycle/internal/conformance"
 )
 
-// TB is the part of testing.TB that the suite uses. Fatalf must not return.
-type TB interface {
-	Helper()
-	Context() context.Context
-	Errorf(format string, args ...any)
-	Fatalf(format string, args ...any)
-}
-
 // Harness is the subject of [Run]. Runner, Node, Unreachable and Disconnect are required.
 type Harness struct {
 	Runner      lifecycle.Runner
@@ -39,7 +31,7 @@ type Harness struct {
 }
 
 // Run tests h.Runner against the contract of [lifecycle.Runner].
-func Run(tb TB, h Harness) {
+func Run(tb lifecycle.TB, h Harness) {
 	tb.Helper()
 	if h.Runner == nil || h.Node.Name == "" || h.Unreachable.Name == "" || h.Disconnect == nil {
 		tb.Fatalf("the harness is incomplete: set Runner, Node, Unreachable and Disconnect")
@@ -84,14 +76,14 @@ func listChecks() []check {
 	}
 }
 
-func (c check) runOn(tb TB, h Harness) {
+func (c check) runOn(tb lifecycle.TB, h Harness) {
 	tb.Helper()
 	h.Timeout = cmp.Or(h.Timeout, time.Minute)
 	c.run(suite{TB: conformance.WithPrefix(tb, c.name), Harness: h})
 }
 
 type suite struct {
-	TB
+	lifecycle.TB
 	Harness
 }
 

@@ -11,14 +11,6 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// TB is the part of testing.TB that the suite uses. Fatalf must not return.
-type TB interface {
-	Helper()
-	Context() context.Context
-	Errorf(format string, args ...any)
-	Fatalf(format string, args ...any)
-}
-
 // Harness is the subject of [Run]: a Controller, and a BMC whose machine may be turned off and on.
 // The other fields declare known differences of the BMC. A power strip has NoCycle, ResetIgnored,
 // NoSoftOff and LosesBoot.
@@ -42,7 +34,7 @@ type Harness struct {
 }
 
 // Run tests h.Controller. After Run, the machine is on and has no boot override.
-func Run(tb TB, h Harness) {
+func Run(tb lifecycle.TB, h Harness) {
 	tb.Helper()
 	h.Timeout = cmp.Or(h.Timeout, 10*time.Second)
 	h.PollInterval = cmp.Or(h.PollInterval, 10*time.Millisecond)
@@ -71,7 +63,7 @@ func Run(tb TB, h Harness) {
 }
 
 type suite struct {
-	TB
+	lifecycle.TB
 	Harness
 }
 
