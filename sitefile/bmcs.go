@@ -42,13 +42,13 @@ const (
 	Redfish Protocol = "redfish"
 )
 
-// Firmware is the kind of boot that a boot override asks for.
+// Firmware is the kind of boot that a boot override asks for: "uefi" or "legacy".
 type Firmware string
 
 // The kinds of boot.
 const (
-	UEFI   Firmware = "uefi"
-	Legacy Firmware = "legacy"
+	firmwareUEFI   Firmware = "uefi"
+	firmwareLegacy Firmware = "legacy"
 )
 
 // Locks lists the cases in which a command is sent to a BMC even though HSM has locked it, is
@@ -66,8 +66,8 @@ type Unlisted struct {
 }
 
 func (b BMCs) validate(errs *fieldErrors) {
-	if b.Firmware != "" && b.Firmware != UEFI && b.Firmware != Legacy {
-		errs.add("bmcs.firmware must be %s or %s", UEFI, Legacy)
+	if b.Firmware != "" && b.Firmware != firmwareUEFI && b.Firmware != firmwareLegacy {
+		errs.add("bmcs.firmware must be %s or %s", firmwareUEFI, firmwareLegacy)
 	}
 	for i, p := range b.Protocols {
 		if p != IPMI && p != Redfish {

@@ -20,7 +20,7 @@ type Installer struct {
 	Netboot  *Netboot         `json:"netboot,omitempty"`
 	Commands *InstallCommands `json:"commands,omitempty"`
 	Join     Join             `json:"join"`
-	Kubeadm  *Kubeadm         `json:"kubeadm,omitempty"` // only with JoinByKubeadm
+	Kubeadm  *Kubeadm         `json:"kubeadm,omitempty"` // only with join: kubeadm
 }
 
 // InstallCommands are the programs of package cmdinstall, each with its arguments.
@@ -32,14 +32,14 @@ type InstallCommands struct {
 	Timeout lifecycle.Duration `json:"timeout,omitzero"` // per command. Default: 2m
 }
 
-// Join selects how a reinstalled node joins the Kubernetes cluster.
+// Join selects how a reinstalled node joins the Kubernetes cluster: "kubeadm", "action" or "self".
 type Join string
 
 // The ways to join.
 const (
-	JoinByKubeadm Join = "kubeadm" // see package kubeadm
-	JoinByAction  Join = "action"  // an action of the phase join
-	JoinByItself  Join = "self"    // the new OS installation joins by itself
+	joinByKubeadm Join = "kubeadm" // see package kubeadm
+	joinByAction  Join = "action"  // an action of the phase join
+	joinByItself  Join = "self"    // the new OS installation joins by itself
 )
 
 // Kubeadm configures package kubeadm.
@@ -102,19 +102,19 @@ func (f *File) validateInstaller(errs *fieldErrors) {
 
 func (f *File) validateJoin(errs *fieldErrors) {
 	in := f.Installer
-	if in.Kubeadm != nil && in.Join != JoinByKubeadm {
-		errs.add("installer.kubeadm is used only with join: %s: remove it", JoinByKubeadm)
+	if in.Kubeadm != nil && in.Join != joinByKubeadm {
+		errs.add("installer.kubeadm is used only with join: %s: remove it", joinByKubeadm)
 	}
 	switch in.Join {
-	case JoinByKubeadm, JoinByItself:
-	case JoinByAction:
+	case joinByKubeadm, joinByItself:
+	case joinByAction:
 		if !f.hasJoinActionFor(lifecycle.Master) && !f.hasJoinActionFor(lifecycle.Worker) {
 			errs.add("installer.join is %s, but no action joins a node: add one with phase: join and applies: %s",
-				JoinByAction, ncn.Always)
+				joinByAction, ncn.Always)
 		}
 	default:
 		errs.add("installer.join must be %s, %s (the new system joins by itself) or %s (of the phase join)",
-			JoinByKubeadm, JoinByItself, JoinByAction)
+			joinByKubeadm, joinByItself, joinByAction)
 	}
 }
 
@@ -151,14 +151,14 @@ func (s *Site) configureInstaller() (err error) {
 
 func (f *File) platformForJoin() (p ncn.Platform) {
 	switch in := f.Installer; in.Join {
-	case JoinByKubeadm:
+	case joinByKubeadm:
 		var cfg kubeadm.Config
 		if in.Kubeadm != nil {
 			cfg.IgnorePreflightErrors = in.Kubeadm.IgnorePreflightErrors
 		}
 		p.Actions = []ncn.Action{kubeadm.Join(cfg)}
 		p.Note = kubeadm.Note
-	case JoinByItself:
+	case joinByItself:
 		p.Actions = []ncn.Action{ncn.JoinsByItself()}
 	}
 	return p

@@ -104,7 +104,7 @@ func TestOldRecordsAreRemoved(t *testing.T) {
 	s, err := loadText(t, filepath.Join(t.TempDir(), "site.yaml"), validFile)
 	require.NoError(t, err)
 	ages := map[string]time.Duration{
-		"old": sitefile.DefaultKeep + time.Hour, "recent": sitefile.DefaultKeep - time.Hour,
+		"old": 90*24*time.Hour + time.Hour, "recent": 90*24*time.Hour - time.Hour,
 	}
 	for id, age := range ages {
 		now := func() time.Time { return time.Now().Add(-age) }

@@ -29,7 +29,7 @@ const remindAfter = 7*24*time.Hour - 30*time.Minute
 func (s *Site) Timer(name string, spec ncn.Spec) ncn.Timer {
 	muted := *s.NCN
 	muted.Notifier = nil
-	return ncn.Timer{Site: &muted, Name: name, Spec: spec, Retention: cmp.Or(time.Duration(s.File.Keep), DefaultKeep)}
+	return ncn.Timer{Site: &muted, Name: name, Spec: spec, Retention: cmp.Or(time.Duration(s.File.Keep), defaultKeep)}
 }
 
 // TimerCall is one call of [ncn.Timer.Run], or the failure to make that call.
