@@ -16,7 +16,7 @@ import (
 // returns. Entries for hosts that are not in the dump are kept. Running machines get the kernel
 // command line and image of the dump, as if they had booted with it. A malformed dump, or an entry
 // without host and image, is Invalid, and changes nothing.
-func (c *Cluster) LoadBSS(r io.Reader) error {
+func (c clusterInternals) LoadBSS(r io.Reader) error {
 	var dump []membss.BootParams
 	if err := json.NewDecoder(r).Decode(&dump); err != nil {
 		return lifecycle.Invalid.Errorf("want the array that GET /boot/v1/bootparameters prints: %w", err)

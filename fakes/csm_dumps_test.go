@@ -42,7 +42,7 @@ func TestRealSystem(t *testing.T) {
 			Name: "ncn-w003", Role: lifecycle.Worker, XName: "x3000c0s11b0n0", BMC: "x3000c0s11b0",
 		})
 		cluster := fakes.NewCluster(t, fakes.Layout{Nodes: nodes})
-		require.NoError(t, cluster.LoadBSS(bytes.NewReader(entries)))
+		require.NoError(t, fakeaccess.ClusterOf(cluster).LoadBSS(bytes.NewReader(entries)))
 
 		// Loaded data are returned as by the real system, in its order.
 		all, err := fakeaccess.BootStoreOf(cluster).All(t.Context())
@@ -93,14 +93,14 @@ func TestLoadBSS(t *testing.T) {
 	}
 	for name, text := range malformed {
 		t.Run(name, func(t *testing.T) {
-			require.ErrorIs(t, cluster.LoadBSS(strings.NewReader(text)), lifecycle.Invalid)
+			require.ErrorIs(t, fakeaccess.ClusterOf(cluster).LoadBSS(strings.NewReader(text)), lifecycle.Invalid)
 		})
 	}
 	require.NotEqual(t, "a=b", findEntry(t, store, worker).Params, "an array that is refused changes nothing")
 
 	const dump = `[{"kernel":"k","params":"of=kernel"},` +
 		`{"hosts":["` + worker + `"],"kernel":"k","params":"metal.server=m metal.no-wipe=1"}]`
-	require.NoError(t, cluster.LoadBSS(strings.NewReader(dump)))
+	require.NoError(t, fakeaccess.ClusterOf(cluster).LoadBSS(strings.NewReader(dump)))
 
 	require.Equal(t, other, findEntry(t, store, "x3000c0s1b0n0"), "hosts that are not in the dump stay")
 	cmdline, err := cluster.Machine("ncn-w001").ReadFile("/proc/cmdline")
@@ -188,7 +188,7 @@ func FuzzLoadBSS(f *testing.F) {
 	f.Add(`null`)
 	f.Fuzz(func(t *testing.T, text string) {
 		cluster := fakes.New(fakes.Layout{})
-		if cluster.LoadBSS(strings.NewReader(text)) != nil {
+		if fakeaccess.ClusterOf(cluster).LoadBSS(strings.NewReader(text)) != nil {
 			return
 		}
 		if _, err := fakeaccess.BootStoreOf(cluster).All(t.Context()); err != nil {

@@ -23,6 +23,7 @@ import (
 	"github.com/ncnkit/lifecycle/crus"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/lab"
+	"github.com/ncnkit/lifecycle/internal/test/labtest"
 	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
@@ -114,7 +115,7 @@ func TestClientHangsUp(t *testing.T) {
 	again := srv.sendRequest(srv.admin, "POST", "/ncn/ncn-w001/reboot", "")
 	require.Equal(t, 200, again.code, again.body)
 
-	events, err := lab.ReadEvents(l.EventsFile())
+	events, err := labtest.ReadEvents(l.EventsFile())
 	require.NoError(t, err)
 	boots := 0
 	for _, e := range events {

@@ -15,6 +15,7 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/lab"
 	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
+	"github.com/ncnkit/lifecycle/internal/test/labtest"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/journal"
 )
@@ -42,7 +43,7 @@ type nodeChange struct {
 	before, after         string // [fakes.Cluster.DescribeNodeState]
 	nodeBefore, nodeAfter lab.Node
 	calls                 []fakes.Call
-	wire                  []lab.Event
+	wire                  []labtest.Event
 	steps                 map[string]lifecycle.Outcome // of the request's run in the journal
 	args                  string                       // of that run
 }

@@ -11,6 +11,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/ncnkit/lifecycle/fakes/lab"
+	"github.com/ncnkit/lifecycle/internal/test/labtest"
 	"github.com/ncnkit/lifecycle/sitefile"
 )
 
@@ -52,14 +53,14 @@ func startLabWithSecrets(t *testing.T) *lab.Lab {
 }
 
 // readWireEvents returns what the lab has seen up to now.
-func (sf *serverFixture) readWireEvents() []lab.Event {
-	events, _ := lab.ReadEvents(sf.lab.EventsFile()) // on an error, the check fails to find its request
+func (sf *serverFixture) readWireEvents() []labtest.Event {
+	events, _ := labtest.ReadEvents(sf.lab.EventsFile()) // on an error, the check fails to find its request
 	return events
 }
 
 // requireRequest fails unless a request whose path contains part returned 200.
-func requireRequest(t require.TestingT, events []lab.Event, source lab.Source, method, part string) {
-	require.True(t, slices.ContainsFunc(events, func(e lab.Event) bool {
+func requireRequest(t require.TestingT, events []labtest.Event, source lab.Source, method, part string) {
+	require.True(t, slices.ContainsFunc(events, func(e labtest.Event) bool {
 		return e.Source == source && e.HTTP.Method == method && strings.Contains(e.HTTP.Path, part) &&
 			e.HTTP.Status == 200
 	}), "%s has not responded to %s …%s…", source, method, part)
@@ -68,7 +69,7 @@ func requireRequest(t require.TestingT, events []lab.Event, source lab.Source, m
 // transferredArchive checks that a request has sent the worker's archive to S3, or has fetched it.
 func transferredArchive(method string) func(require.TestingT, *serverFixture, nodeChange) {
 	return func(t require.TestingT, _ *serverFixture, c nodeChange) {
-		archives := slices.DeleteFunc(slices.Clone(c.wire), func(e lab.Event) bool {
+		archives := slices.DeleteFunc(slices.Clone(c.wire), func(e labtest.Event) bool {
 			return e.HTTP == nil || !strings.Contains(e.HTTP.Path, "/archive")
 		})
 		requireRequest(t, archives, lab.S3, method, "/config-data/ncn-backups/"+worker+"/")

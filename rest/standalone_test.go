@@ -8,6 +8,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/lab"
 )
 
@@ -113,7 +115,7 @@ func TestRoutesThatRetryAStandaloneHost(t *testing.T) {
 		t.Run(path, func(t *testing.T) {
 			l := startLab(t, lab.Config{Standalone: 1})
 			srv := newServerFixture(t, l)
-			require.NoError(t, l.InjectFault(lab.Fault{Op: "power.set", Kind: lab.Fail, Error: "denied"}))
+			l.Cluster().Fail(fakes.Match{Op: fakes.PowerSet}, lifecycle.Denied)
 			var created createdIDs
 			require.NoError(t, json.Unmarshal([]byte(srv.sendLine("POST "+path+" "+body).body), &created))
 			id := created.Job + created.Session

@@ -100,7 +100,7 @@ func TestInterrupt(t *testing.T) {
 	require.Contains(t, stderr.String(), "1 unfinished, 1 waiting")
 
 	// Continue, and press Ctrl-C twice while the restore step hangs.
-	require.NoError(t, l.InjectFault(lab.Fault{Op: "exec", Host: "ncn-w001", Name: "ncn.restore", Kind: lab.Hang}))
+	l.Cluster().Hang(fakes.Match{Op: fakes.Exec, Host: "ncn-w001", Name: "ncn.restore"})
 	var secondStderr syncBuffer
 	code = start(io.Discard, &secondStderr, "continue", "ncn-w001")
 	require.Eventually(t, func() bool { return len(l.Cluster().UnfiredFaults()) == 0 }, waitTimeout, time.Millisecond,

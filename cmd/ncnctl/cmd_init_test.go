@@ -16,6 +16,7 @@ import (
 	"github.com/ncnkit/lifecycle/fakes/lab"
 	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
 	"github.com/ncnkit/lifecycle/internal/sitetemplate"
+	"github.com/ncnkit/lifecycle/internal/test/labtest"
 	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/internal/test/rig"
 	"github.com/ncnkit/lifecycle/kube"
@@ -91,7 +92,7 @@ func TestDayOneAtACSMSite(t *testing.T) {
 
 // listSSHCommands returns the names of the commands that the lab's nodes have run.
 func listSSHCommands(t *testing.T, l *lab.Lab) map[string]bool {
-	events, err := lab.ReadEvents(l.EventsFile())
+	events, err := labtest.ReadEvents(l.EventsFile())
 	require.NoError(t, err)
 	ran := map[string]bool{}
 	for _, e := range events {

@@ -21,6 +21,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/lab"
+	"github.com/ncnkit/lifecycle/internal/test/labtest"
 	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/journal"
@@ -351,7 +352,7 @@ func (kf *killFixture) checkOneErase() {
 	}
 	require.Len(kf, boots, 1, "it was erased on more than one boot")
 
-	events, err := lab.ReadEvents(kf.lab.EventsFile())
+	events, err := labtest.ReadEvents(kf.lab.EventsFile())
 	require.NoError(kf, err)
 	installed := 0
 	for _, e := range events {

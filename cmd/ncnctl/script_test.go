@@ -21,6 +21,7 @@ import (
 
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/lab"
+	"github.com/ncnkit/lifecycle/internal/test/labtest"
 	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/internal/test/rig"
 	"github.com/ncnkit/lifecycle/job"
@@ -171,11 +172,12 @@ func injectFaultAfterMatch(ts *testscript.TestScript, _ bool, args []string) {
 	l := labOf(ts)
 	dir := ts.MkAbs("journal")
 	pattern := regexp.MustCompile(args[0])
-	fault := parseFault(ts, args[1])
+	var fault struct{ Op fakes.Op }
+	ts.Check(json.Unmarshal([]byte(args[1]), &fault))
 
 	inject := sync.OnceValue(func() error {
 		l.Cluster().OnCall(nil, nil)
-		return l.InjectFault(fault)
+		return labtest.InjectFault(context.Background(), l, args[1])
 	})
 	l.Cluster().OnCall(func(c fakes.Call) error {
 		if c.Op == fault.Op && hasJournalMatch(dir, pattern) {
@@ -187,14 +189,7 @@ func injectFaultAfterMatch(ts *testscript.TestScript, _ bool, args []string) {
 
 // injectFault implements "fault JSON": it arms a fault in the lab.
 func injectFault(ts *testscript.TestScript, _ bool, args []string) {
-	ts.Check(labOf(ts).InjectFault(parseFault(ts, args[0])))
-}
-
-func parseFault(ts *testscript.TestScript, text string) (f lab.Fault) {
-	dec := json.NewDecoder(strings.NewReader(text))
-	dec.DisallowUnknownFields()
-	ts.Check(dec.Decode(&f))
-	return f
+	ts.Check(labtest.InjectFault(context.Background(), labOf(ts), args[0]))
 }
 
 // holdRuns implements "hold": until "release", it blocks every run at the end of its power-on step,

@@ -308,7 +308,7 @@ func TestRealSystem(t *testing.T) {
 	nodes, err := fakes.NodesFromSLS(strings.NewReader(string(sls)))
 	require.NoError(t, err)
 	cluster := fakes.NewCluster(t, fakes.Layout{Nodes: nodes})
-	require.NoError(t, cluster.LoadBSS(strings.NewReader(string(entries))))
+	require.NoError(t, fakeaccess.ClusterOf(cluster).LoadBSS(strings.NewReader(string(entries))))
 	h := fakehttp.New(fakehttp.Config{Cluster: cluster, SLS: sls})
 
 	dumps := map[string]string{

@@ -12,6 +12,7 @@ import (
 
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/wirelog"
 )
 
 // conn is a connection to a machine during one boot.
@@ -38,20 +39,20 @@ func (s *Server) serveConn(node string, raw net.Conn) {
 	}
 	boot, up := s.currentBoot(m)
 	if !up {
-		s.reportEvent(Event{Type: Refused, Node: node, Remote: remote})
+		s.reportEvent(wirelog.SSHEvent{Type: wirelog.SSHRefused, Node: node, Remote: remote})
 		return
 	}
 
 	from := newSource(boot, remote)
 	if s.penalties.isBanned(from) {
-		s.reportEvent(Event{Type: Refused, Node: node, Remote: remote})
+		s.reportEvent(wirelog.SSHEvent{Type: wirelog.SSHRefused, Node: node, Remote: remote})
 		_, _ = io.WriteString(raw, "Not allowed at this time\r\n")
 		return
 	}
 
 	defer context.AfterFunc(boot.ctx, func() { _ = raw.Close() })()
-	s.reportEvent(Event{Type: Connected, Node: node, Remote: remote})
-	defer s.reportEvent(Event{Type: Closed, Node: node, Remote: remote})
+	s.reportEvent(wirelog.SSHEvent{Type: wirelog.SSHConnected, Node: node, Remote: remote})
+	defer s.reportEvent(wirelog.SSHEvent{Type: wirelog.SSHClosed, Node: node, Remote: remote})
 
 	c := &conn{server: s, node: node, machine: m, remote: remote, raw: raw, boot: boot}
 	config, err := c.serverConfig()
@@ -90,8 +91,12 @@ func (c *conn) serverConfig() (*ssh.ServerConfig, error) {
 		PublicKeyCallback: func(meta ssh.ConnMetadata, key ssh.PublicKey) (*ssh.Permissions, error) {
 			isOfferedKey := func(k ssh.PublicKey) bool { return bytes.Equal(k.Marshal(), key.Marshal()) }
 			if !slices.ContainsFunc(c.server.cfg.AuthorizedKeys, isOfferedKey) {
-				c.server.reportEvent(Event{
-					Type: Auth, Node: c.node, Remote: c.remote, User: meta.User(), Key: ssh.FingerprintSHA256(key),
+				c.server.reportEvent(wirelog.SSHEvent{
+					Type:   wirelog.SSHAuth,
+					Node:   c.node,
+					Remote: c.remote,
+					User:   meta.User(),
+					Key:    ssh.FingerprintSHA256(key),
 				})
 				c.hasRejectedKey = true
 				return nil, errors.New("unknown key")
@@ -103,8 +108,12 @@ func (c *conn) serverConfig() (*ssh.ServerConfig, error) {
 		VerifiedPublicKeyCallback: func(
 			meta ssh.ConnMetadata, key ssh.PublicKey, perm *ssh.Permissions, _ string,
 		) (*ssh.Permissions, error) {
-			c.server.reportEvent(Event{
-				Type: Auth, Node: c.node, Remote: c.remote, User: meta.User(), Key: ssh.FingerprintSHA256(key),
+			c.server.reportEvent(wirelog.SSHEvent{
+				Type:     wirelog.SSHAuth,
+				Node:     c.node,
+				Remote:   c.remote,
+				User:     meta.User(),
+				Key:      ssh.FingerprintSHA256(key),
 				Accepted: true,
 			})
 			return perm, nil

@@ -22,6 +22,8 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/fakessh"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/simenv"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/wirelog"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/ncn/csm"
 	"github.com/ncnkit/lifecycle/ncn/kubeadm"
@@ -37,17 +39,17 @@ type sshFixture struct {
 	exec    *sshrun.Runner
 
 	mu     sync.Mutex
-	events []fakessh.Event
+	events []wirelog.SSHEvent
 }
 
 func (f *sshFixture) node(name string) lifecycle.Node {
 	return lifecycle.Node{Name: name, Addr: f.server.Addrs()[name]}
 }
 
-func (f *sshFixture) recordedEvents() []fakessh.Event {
+func (f *sshFixture) recordedEvents() []wirelog.SSHEvent {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return append([]fakessh.Event(nil), f.events...)
+	return append([]wirelog.SSHEvent(nil), f.events...)
 }
 
 // runScript runs a script on ncn-w001.
@@ -142,17 +144,18 @@ func newSSHFixture(t *testing.T, layout fakes.Layout) *sshFixture {
 		names[text] = name
 	}
 
-	var err error
-	f.server, err = fakessh.Serve(fakessh.Config{
+	cfg := fakessh.Config{
 		Cluster:        f.cluster,
 		AuthorizedKeys: []ssh.PublicKey{signer.PublicKey()},
 		Names:          names,
-		OnEvent: func(e fakessh.Event) {
-			f.mu.Lock()
-			defer f.mu.Unlock()
-			f.events = append(f.events, e)
-		},
-	})
+	}
+	cfg.Internals(simenv.Key{}).OnEvent = func(e wirelog.SSHEvent) {
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		f.events = append(f.events, e)
+	}
+	var err error
+	f.server, err = fakessh.Serve(cfg)
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, f.server.Close()) })
 

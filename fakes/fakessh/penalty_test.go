@@ -11,7 +11,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
-	"github.com/ncnkit/lifecycle/fakes/fakessh"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/wirelog"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/ncn/sshrun"
 )
@@ -23,7 +23,7 @@ func TestFailedLoginsBanTheAddressOfALiveHost(t *testing.T) {
 	cmd := lifecycle.Command{Name: "x", Script: "true", HostKeys: []string{hostKeyLine(t, f.cluster.Machine("host1"))}}
 	isBanned := func(ctx context.Context) (bool, string, error) {
 		_, _ = stranger.Run(ctx, f.node("host1"), cmd)
-		isRefusal := func(e fakessh.Event) bool { return e.Type == fakessh.Refused }
+		isRefusal := func(e wirelog.SSHEvent) bool { return e.Type == wirelog.SSHRefused }
 		return slices.ContainsFunc(f.recordedEvents(), isRefusal), "", nil
 	}
 	require.NoError(t, lifecycle.Wait(t.Context(), "the ban", time.Millisecond, time.Minute, isBanned))

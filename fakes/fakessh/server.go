@@ -15,6 +15,8 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/internal/clock"
 	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/simenv"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/wirelog"
 )
 
 // Config configures a [Server].
@@ -28,13 +30,21 @@ type Config struct {
 	// AuthorizedKeys are accepted for all user names. If AuthorizedKeys is empty, all logins are
 	// refused.
 	AuthorizedKeys []ssh.PublicKey
-	// Names maps the complete text of a command to a name, for events and for faults injected with
+	// Names maps the complete text of a command to a name, for faults injected with
 	// fakes.Exec.Command. Names does not affect how commands are executed.
 	Names map[string]string
+
+	hooks hooks
+}
+
+type hooks struct {
 	// OnEvent is called for each event, one at a time, and may be nil. OnEvent must not call the
 	// Server.
-	OnEvent func(Event)
+	OnEvent func(wirelog.SSHEvent)
 }
+
+// Internals is for the lab's event log. Other modules cannot import the key.
+func (c *Config) Internals(simenv.Key) *hooks { return &c.hooks }
 
 const (
 	maxSessions   = 10                    // per connection, as in OpenSSH
@@ -55,7 +65,7 @@ const (
 //     this package, so that changes to the scripts are noticed.
 //   - The kubeadm and mount scripts are not interpreted: package fakes simulates them.
 //   - Logins have no startup files. The wrapper that ncn/sshrun puts around a script is simulated,
-//     and [Event] and [Config.Names] refer to the script inside it.
+//     and [Config.Names] refers to the script inside it.
 //   - crictl pulls at once. Registries have all images, whose sizes are generated.
 //   - pdsh reaches only iSCSI clients, and does not wait for one that hangs.
 //   - goss runs simulated suites: see [fakes.Cluster.FailGossTest]. rpm has one version of a
@@ -178,15 +188,14 @@ func (s *Server) acceptConnections(node string, l net.Listener) {
 	}
 }
 
-func (s *Server) reportEvent(e Event) {
-	if s.cfg.OnEvent == nil {
+func (s *Server) reportEvent(e wirelog.SSHEvent) {
+	if s.cfg.hooks.OnEvent == nil {
 		return
 	}
 
 	s.eventMu.Lock()
 	defer s.eventMu.Unlock()
-	e.Time = time.Now()
-	s.cfg.OnEvent(e)
+	s.cfg.hooks.OnEvent(e)
 }
 
 // machineBoot has a context that ends when the machine goes down.

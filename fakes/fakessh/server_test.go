@@ -16,6 +16,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/fakessh"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/wirelog"
 	"github.com/ncnkit/lifecycle/ncn/sshrun"
 	"github.com/ncnkit/lifecycle/power"
 )
@@ -41,19 +42,27 @@ func TestEvents(t *testing.T) {
 	require.NoError(t, f.exec.Close())
 	require.Eventually(t, func() bool {
 		events := f.recordedEvents()
-		return events[len(events)-1].Type == fakessh.Closed
+		return events[len(events)-1].Type == wirelog.SSHClosed
 	}, time.Minute, time.Millisecond)
 
 	events := f.recordedEvents()
-	var types []fakessh.EventType
+	var types []wirelog.SSHEventType
 	for _, e := range events {
 		types = append(types, e.Type)
 		require.Equal(t, "ncn-w001", e.Node)
 		require.NotEmpty(t, e.Remote)
-		require.False(t, e.Time.IsZero())
 	}
-	require.Equal(t, []fakessh.EventType{fakessh.Connected, fakessh.Auth, fakessh.Exec, fakessh.Exit, fakessh.Closed},
-		types)
+	require.Equal(
+		t,
+		[]wirelog.SSHEventType{
+			wirelog.SSHConnected,
+			wirelog.SSHAuth,
+			wirelog.SSHExec,
+			wirelog.SSHExit,
+			wirelog.SSHClosed,
+		},
+		types,
+	)
 	require.Equal(t, ssh.FingerprintSHA256(newTestSigner(t, "us").PublicKey()), events[1].Key)
 	require.True(t, events[1].Accepted)
 	require.Equal(t, "root", events[1].User)
@@ -78,7 +87,7 @@ func TestUnknownKeyIsRefused(t *testing.T) {
 
 	require.ErrorIs(t, err, lifecycle.Unauthenticated)
 	for _, e := range f.recordedEvents() {
-		require.NotEqual(t, fakessh.Exec, e.Type)
+		require.NotEqual(t, wirelog.SSHExec, e.Type)
 		require.False(t, e.Accepted)
 	}
 }
@@ -213,7 +222,7 @@ func TestPowerLoss(t *testing.T) {
 	require.ErrorIs(t, <-kept, lifecycle.Unknown)
 	_, err = f.runScript(t, "echo x")
 	require.ErrorIs(t, err, lifecycle.Unavailable)
-	require.Contains(t, eventTypes(f), fakessh.Refused)
+	require.Contains(t, eventTypes(f), wirelog.SSHRefused)
 
 	require.NoError(t, f.cluster.Power().Do(t.Context(), bmc, power.ActionOn))
 	require.Eventually(t, m.IsUp, time.Minute, time.Millisecond)
@@ -222,7 +231,7 @@ func TestPowerLoss(t *testing.T) {
 	require.Equal(t, "clean\n", string(res.Stdout))
 }
 
-func eventTypes(f *sshFixture) (all []fakessh.EventType) {
+func eventTypes(f *sshFixture) (all []wirelog.SSHEventType) {
 	for _, e := range f.recordedEvents() {
 		all = append(all, e.Type)
 	}
@@ -324,7 +333,7 @@ func TestCommandTextsAreConstant(t *testing.T) {
 
 	require.Equal(t, before, f.cluster.Machine("ncn-w001").ListPathsUnder("/"))
 	for _, e := range f.recordedEvents() {
-		if e.Type == fakessh.Exec {
+		if e.Type == wirelog.SSHExec {
 			require.True(t, known[e.Sum], "%s is not one of the scripts", e.FirstLine)
 		}
 	}

@@ -10,8 +10,8 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// Budget is a PodDisruptionBudget to create or delete in the lab.
-type Budget struct {
+// budgetRequest names a PodDisruptionBudget to create or delete in the lab.
+type budgetRequest struct {
 	Namespace string `json:"namespace,omitempty"` // empty means "default"
 	Name      string `json:"name"`
 	// Labels selects the pods that the budget covers. If empty, it covers all pods in the
@@ -21,14 +21,14 @@ type Budget struct {
 	MinAvailable   string            `json:"minAvailable,omitempty"`   // set either MinAvailable or MaxUnavailable
 }
 
-// Cordon is an administrator's cordon to set or remove in the lab.
-type Cordon struct {
+// cordonRequest names an administrator's cordon to set or remove in the lab.
+type cordonRequest struct {
 	Node string `json:"node"`
 	By   string `json:"by,omitempty"` // shown in violations; not visible in Kubernetes
 }
 
-// Lock is an administrator's HSM lock on a BMC to set or remove in the lab.
-type Lock struct {
+// lockRequest names an administrator's HSM lock on a BMC to set or remove in the lab.
+type lockRequest struct {
 	Node   string `json:"node"`
 	By     string `json:"by,omitempty"` // By and Reason are informational; not visible in HSM
 	Reason string `json:"reason,omitempty"`
@@ -48,7 +48,7 @@ func (l *Lab) newControlHandler() http.Handler {
 		writeJSON(w, map[string]any{"unfired": append([]string{}, l.cluster.UnfiredFaults()...)})
 	})
 
-	mux.HandleFunc("POST /lab/fault", handleJSON(`{"op":"power.set","host":"ncn-w001","kind":"ignore"}`, l.InjectFault))
+	mux.HandleFunc("POST /lab/fault", handleJSON(`{"op":"power.set","host":"ncn-w001","kind":"ignore"}`, l.injectFault))
 
 	const budget = `{"namespace":"services","name":"web","labels":{"app":"web"},"maxUnavailable":"0"}`
 	mux.HandleFunc("POST /lab/budget", handleJSON(budget, l.addDisruptionBudget))
@@ -98,7 +98,7 @@ func handleJSON[T any](example string, apply func(T) error) http.HandlerFunc {
 
 var intOrPercentPattern = regexp.MustCompile(`^[0-9]{1,6}%?$`)
 
-func (l *Lab) addDisruptionBudget(b Budget) error {
+func (l *Lab) addDisruptionBudget(b budgetRequest) error {
 	if !l.cfg.hasKubernetes() {
 		return lifecycle.Invalid.Errorf("only a lab with Kubernetes has PodDisruptionBudgets")
 	}
@@ -116,12 +116,12 @@ func (l *Lab) addDisruptionBudget(b Budget) error {
 	return nil
 }
 
-func (l *Lab) removeDisruptionBudget(b Budget) error {
+func (l *Lab) removeDisruptionBudget(b budgetRequest) error {
 	l.cluster.Kubernetes().RemoveBudget(cmp.Or(b.Namespace, "default"), b.Name)
 	return nil
 }
 
-func (l *Lab) cordonNode(c Cordon) error {
+func (l *Lab) cordonNode(c cordonRequest) error {
 	if err := l.checkKubernetesNodeExists(c.Node); err != nil {
 		return err
 	}
@@ -129,7 +129,7 @@ func (l *Lab) cordonNode(c Cordon) error {
 	return nil
 }
 
-func (l *Lab) uncordonNode(c Cordon) error {
+func (l *Lab) uncordonNode(c cordonRequest) error {
 	if err := l.checkKubernetesNodeExists(c.Node); err != nil {
 		return err
 	}
@@ -144,7 +144,7 @@ func (l *Lab) checkKubernetesNodeExists(node string) error {
 	return nil
 }
 
-func (l *Lab) lockBMC(lock Lock) error {
+func (l *Lab) lockBMC(lock lockRequest) error {
 	if !l.cfg.hasCSM() {
 		return lifecycle.Invalid.Errorf("only a lab with CSM has locks")
 	}
@@ -155,7 +155,7 @@ func (l *Lab) lockBMC(lock Lock) error {
 	return nil
 }
 
-func (l *Lab) unlockBMC(lock Lock) error {
+func (l *Lab) unlockBMC(lock lockRequest) error {
 	l.cluster.UnlockBMC(lock.Node)
 	return nil
 }

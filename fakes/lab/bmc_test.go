@@ -9,6 +9,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes/lab"
+	"github.com/ncnkit/lifecycle/internal/test/labtest"
 	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -32,7 +33,7 @@ func TestRebuildOverRedfish(t *testing.T) {
 	require.NoError(t, s.Close())
 	require.NoError(t, l.Close())
 
-	events, err := lab.ReadEvents(l.EventsFile())
+	events, err := labtest.ReadEvents(l.EventsFile())
 	require.NoError(t, err)
 	var resets, boots []string
 	for _, e := range events {

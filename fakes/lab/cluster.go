@@ -13,6 +13,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
 )
 
 func (c *Config) setDefaultsAndValidate() error {
@@ -124,7 +125,7 @@ func (l *Lab) loadBSSDump() error {
 	if err != nil {
 		return err
 	}
-	if err := l.cluster.LoadBSS(bytes.NewReader(dump)); err != nil {
+	if err := fakeaccess.ClusterOf(l.cluster).LoadBSS(bytes.NewReader(dump)); err != nil {
 		return lifecycle.KindOf(err).Errorf("%s: %w", l.cfg.BSS, err)
 	}
 

@@ -10,9 +10,9 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 )
 
-// Fault describes which future calls fail in the lab, and how. Package fakes defines the
+// fault describes which future calls fail in the lab, and how. Package fakes defines the
 // operations.
-type Fault struct {
+type fault struct {
 	Op   fakes.Op `json:"op"`             // "power.set", "bss.patch", "exec", …; only network operations
 	Host string   `json:"host,omitempty"` // the node's name; empty matches all
 	// Name narrows "exec" to a command ("ncn.restore"), "kube.evict" and "kube.delete-pod" to a pod
@@ -22,27 +22,27 @@ type Fault struct {
 	Count int    `json:"count,omitempty"` // how many calls are affected; 0 means 1
 	After int    `json:"after,omitempty"` // how many matching calls succeed before the fault starts
 
-	Kind  FaultKind      `json:"kind"`
-	Error lifecycle.Kind `json:"error,omitempty"` // for Fail; empty means "unavailable"
-	// Duration is for Slow and Late. It is real time, so it is not scaled by the lab's speed.
+	Kind  faultKind      `json:"kind"`
+	Error lifecycle.Kind `json:"error,omitempty"` // for faultFail; empty means "unavailable"
+	// Duration is for faultSlow and faultLate. It is real time, not scaled by the lab's speed.
 	Duration lifecycle.Duration `json:"duration,omitzero"`
 }
 
-// FaultKind is the way in which a call fails.
-type FaultKind string
+// faultKind is the way in which a call fails.
+type faultKind string
 
 // The kinds of faults.
 const (
-	Fail   FaultKind = "fail"   // the call fails, without effect
-	Slow   FaultKind = "slow"   // the call takes Duration
-	Hang   FaultKind = "hang"   // the call gets no response
-	Lose   FaultKind = "lose"   // the call takes effect, and the response is lost
-	Ignore FaultKind = "ignore" // the call succeeds without effect; not for reads
-	Late   FaultKind = "late"   // the call succeeds but takes effect after Duration; not for "exec" or reads
-	// Stale makes a read return the state before the last write. It applies only to "bss.get",
+	faultFail   faultKind = "fail"   // the call fails, without effect
+	faultSlow   faultKind = "slow"   // the call takes Duration
+	faultHang   faultKind = "hang"   // the call gets no response
+	faultLose   faultKind = "lose"   // the call takes effect, and the response is lost
+	faultIgnore faultKind = "ignore" // the call succeeds without effect; not for reads
+	faultLate   faultKind = "late"   // the call succeeds but takes effect after Duration; not for "exec" or reads
+	// faultStale makes a read return the state before the last write. It applies only to "bss.get",
 	// "kube.read" and "cfs.read".
-	Stale FaultKind = "stale"
-	Crash FaultKind = "crash" // the node loses power after the call takes effect
+	faultStale faultKind = "stale"
+	faultCrash faultKind = "crash" // the node loses power after the call takes effect
 )
 
 // networkOps lists the operations that programs call over the network. Backups and known_hosts are
@@ -63,9 +63,9 @@ var csmOps = []fakes.Op{
 	fakes.CFSRead, fakes.CPSRead, fakes.CPSDeploy,
 }
 
-// These lists restrict which fault kinds and [Fault] fields are valid for an operation.
+// These lists restrict which fault kinds and [fault] fields are valid for an operation.
 var (
-	// namedOps can be narrowed with Fault.Name.
+	// namedOps can be narrowed with fault.Name.
 	namedOps = []fakes.Op{
 		fakes.Exec, fakes.KubeEvict, fakes.KubeDeletePod, fakes.KubeRead, fakes.KubeWatch, fakes.CFSRead,
 	}
@@ -78,41 +78,41 @@ var (
 	}
 )
 
-// InjectFault injects a fault into future calls. It returns an error of kind Invalid if the fault
+// injectFault injects a fault into future calls. It returns an error of kind Invalid if the fault
 // cannot occur in a lab.
-func (l *Lab) InjectFault(f Fault) error {
+func (l *Lab) injectFault(f fault) error {
 	if err := l.validateFault(f); err != nil {
 		return lifecycle.Wrap(err, "")
 	}
 
 	match := fakes.Match{Op: f.Op, Host: f.Host, Name: f.Name, Count: f.Count, Skip: f.After}
 	switch f.Kind {
-	case Fail:
+	case faultFail:
 		l.cluster.Fail(match, cmp.Or(f.Error, lifecycle.Unavailable))
-	case Slow:
+	case faultSlow:
 		l.cluster.Slow(match, time.Duration(f.Duration))
-	case Hang:
+	case faultHang:
 		l.cluster.Hang(match)
-	case Lose:
+	case faultLose:
 		l.cluster.LoseReply(match)
-	case Ignore:
+	case faultIgnore:
 		l.cluster.Ignore(match)
-	case Late:
+	case faultLate:
 		l.cluster.DelayEffect(match, time.Duration(f.Duration))
-	case Stale:
+	case faultStale:
 		l.cluster.ServeStale(match)
-	case Crash:
+	case faultCrash:
 		l.cluster.Crash(match)
 	}
 	return nil
 }
 
-func (l *Lab) validateFault(f Fault) error {
+func (l *Lab) validateFault(f fault) error {
 	invalid := lifecycle.Invalid.Errorf
 	isKnownHost := slices.ContainsFunc(l.nodes, func(n lifecycle.Node) bool { return n.Name == f.Host })
-	needsDuration := f.Kind == Slow || f.Kind == Late
-	isValidError := f.Kind == Fail && slices.Contains(errorKinds, f.Error)
-	needsEffect := f.Kind == Late || f.Kind == Ignore
+	needsDuration := f.Kind == faultSlow || f.Kind == faultLate
+	isValidError := f.Kind == faultFail && slices.Contains(errorKinds, f.Error)
+	needsEffect := f.Kind == faultLate || f.Kind == faultIgnore
 
 	switch {
 	case !slices.Contains(networkOps, f.Op):
@@ -127,23 +127,23 @@ func (l *Lab) validateFault(f Fault) error {
 		return invalid("name is only valid for the operations %q", namedOps)
 	case f.Count < 0 || f.After < 0:
 		return invalid("count and after cannot be negative")
-	case !slices.Contains([]FaultKind{Fail, Slow, Hang, Lose, Ignore, Late, Stale, Crash}, f.Kind):
+	case !slices.Contains([]faultKind{faultFail, faultSlow, faultHang, faultLose, faultIgnore, faultLate, faultStale, faultCrash}, f.Kind):
 		return invalid("unknown fault kind %q: must be fail, slow, hang, lose, ignore, late, stale or crash", f.Kind)
 	case needsDuration != (f.Duration > 0):
 		return invalid("slow and late need a duration such as \"30s\", and other kinds take none")
 	case f.Error != "" && !isValidError:
 		return invalid("error is only valid for the kind fail, and must be one of %q", errorKinds)
-	case f.Kind == Late && f.Op == fakes.Exec:
+	case f.Kind == faultLate && f.Op == fakes.Exec:
 		return invalid("a command's effect cannot be late: its input does not outlive the connection")
 	case needsEffect && slices.Contains(readOps, f.Op):
 		return invalid("%s is a read, which has no effect", f.Op)
-	case f.Kind == Stale && !slices.Contains(staleReadOps, f.Op):
+	case f.Kind == faultStale && !slices.Contains(staleReadOps, f.Op):
 		return invalid("only %q can be stale", staleReadOps)
 	}
 	return nil
 }
 
-// errorKinds lists the kinds of errors that a fault of kind [Fail] can return.
+// errorKinds lists the kinds of errors that a fault of kind [faultFail] can return.
 var errorKinds = []lifecycle.Kind{
 	lifecycle.Invalid, lifecycle.Unauthenticated, lifecycle.Denied, lifecycle.NotFound, lifecycle.Precondition,
 	lifecycle.Conflict,

@@ -9,18 +9,18 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 )
 
-// Replacement is a part of a machine that a technician replaces.
-type Replacement struct {
+// replacement is a part of a machine that a technician replaces.
+type replacement struct {
 	Node string `json:"node"`
 	Part string `json:"part"` // "board", or "disks" while the machine is off; OSD disks stay
 }
 
-// BrokenImage is a boot image that installs but never boots.
-type BrokenImage struct {
+// brokenImage is a boot image that installs but never boots.
+type brokenImage struct {
 	Image string `json:"image"` // path in S3, such as "boot-images/IMAGE_ID"; without CSM, "debian/13"
 }
 
-func (l *Lab) replaceBoardOrDisks(r Replacement) error {
+func (l *Lab) replaceBoardOrDisks(r replacement) error {
 	m := l.cluster.Machine(r.Node)
 	switch {
 	case m == nil:
@@ -34,7 +34,7 @@ func (l *Lab) replaceBoardOrDisks(r Replacement) error {
 	return lifecycle.Invalid.Errorf(`unknown part %q: must be "board" or "disks"`, r.Part)
 }
 
-func (l *Lab) makeImageUnbootable(b BrokenImage) error {
+func (l *Lab) makeImageUnbootable(b brokenImage) error {
 	isInS3 := strings.HasPrefix(b.Image, "ncn-images/") || strings.HasPrefix(b.Image, "boot-images/")
 	switch {
 	case l.cfg.Standalone > 0:

@@ -9,6 +9,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/fakekube"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/wirelog"
 )
 
 // serveKube serves the Kubernetes API on a separate address, because some of its paths collide with
@@ -41,12 +42,12 @@ func (r *eventRecorder) recordKubeRequest(e fakekube.Event) {
 		return
 	}
 
-	detail := &HTTPDetail{Method: e.Method, Path: e.Path, Status: e.Status}
+	detail := &wirelog.HTTPDetail{Method: e.Method, Path: e.Path, Status: e.Status}
 	if e.Verb != "get" && e.Verb != "watch" && e.Body != "" {
 		detail.Body = rawOrQuotedJSON(e.Body)
 	}
 	node := r.nodeOfKubeRequest(e)
-	r.recordEvent(Event{Source: Kubernetes, Node: node, What: e.Verb + " " + e.Resource, HTTP: detail})
+	r.recordEvent(wireEvent{Source: Kubernetes, Node: node, What: e.Verb + " " + e.Resource, HTTP: detail})
 }
 
 // nodeOfKubeRequest returns the node that a request names, or the node of the pod that a request

@@ -13,6 +13,7 @@ import (
 	"github.com/ncnkit/lifecycle/etcd/etcdv3"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/fakeetcd"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/wirelog"
 	"github.com/ncnkit/lifecycle/kube"
 )
 
@@ -166,8 +167,8 @@ func (l *Lab) forwardBootRequest(w http.ResponseWriter, r *http.Request) {
 
 	for _, n := range l.nodes {
 		if n.Addr == ip {
-			detail := &HTTPDetail{Method: r.Method, Path: r.URL.Path, Status: status}
-			l.wire.recordEvent(Event{Source: HTTP, Node: n.Name, What: "request", HTTP: detail})
+			detail := &wirelog.HTTPDetail{Method: r.Method, Path: r.URL.Path, Status: status}
+			l.wire.recordEvent(wireEvent{Source: HTTP, Node: n.Name, What: "request", HTTP: detail})
 		}
 	}
 	w.WriteHeader(status)

@@ -15,6 +15,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/lab"
+	"github.com/ncnkit/lifecycle/internal/test/labtest"
 	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/sitefile"
@@ -68,9 +69,9 @@ func TestKubeadmLabRebuildsAWorkerAndAMaster(t *testing.T) {
 			require.NoError(t, err)
 			require.Equal(t, name+"\n", string(restored))
 
-			events, err := lab.ReadEvents(l.EventsFile())
+			events, err := labtest.ReadEvents(l.EventsFile())
 			require.NoError(t, err)
-			require.True(t, slices.ContainsFunc(events, func(e lab.Event) bool {
+			require.True(t, slices.ContainsFunc(events, func(e labtest.Event) bool {
 				return e.Node == name && e.Source == lab.HTTP && e.HTTP.Path == "/boot/done"
 			}))
 			require.Empty(t, l.Violations())

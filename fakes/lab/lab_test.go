@@ -369,7 +369,7 @@ func TestCloseWhileCallsHang(t *testing.T) {
 	node, err := s.NCN.Inventory.Node(t.Context(), "ncn-w001")
 	require.NoError(t, err)
 	for _, op := range []fakes.Op{fakes.BSSGet, fakes.Exec, fakes.PowerState, fakes.KubeRead} {
-		require.NoError(t, l.InjectFault(lab.Fault{Op: op, Kind: lab.Hang}))
+		l.Cluster().Hang(fakes.Match{Op: op})
 	}
 
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)

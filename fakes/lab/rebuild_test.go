@@ -22,6 +22,7 @@ import (
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/lab"
+	"github.com/ncnkit/lifecycle/internal/test/labtest"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -89,9 +90,9 @@ func testRebuild(t *testing.T, cfg lab.Config, minNodes int) {
 
 	require.NoError(t, s.Close())
 	require.NoError(t, l.Close())
-	events, err := lab.ReadEvents(l.EventsFile())
+	events, err := labtest.ReadEvents(l.EventsFile())
 	require.NoError(t, err)
-	events = slices.DeleteFunc(events, func(e lab.Event) bool { // dry runs change nothing
+	events = slices.DeleteFunc(events, func(e labtest.Event) bool { // dry runs change nothing
 		return e.Source == lab.Kubernetes && strings.Contains(e.HTTP.Path, "dryRun=All")
 	})
 
@@ -113,13 +114,13 @@ func testRebuild(t *testing.T, cfg lab.Config, minNodes int) {
 
 // wireLog holds the events of one node's rebuild.
 type wireLog struct {
-	events []lab.Event
+	events []labtest.Event
 	node   lifecycle.Node
 }
 
 // checkOrder checks that the events are sorted by time, and that no other node was changed.
 func (w wireLog) checkOrder(t *testing.T) {
-	require.True(t, slices.IsSortedFunc(w.events, func(a, b lab.Event) int { return a.Time.Compare(b.Time) }))
+	require.True(t, slices.IsSortedFunc(w.events, func(a, b labtest.Event) int { return a.Time.Compare(b.Time) }))
 
 	for _, e := range w.events {
 		if e.Node == w.node.Name || e.Source == lab.World {
@@ -152,14 +153,14 @@ func (w wireLog) checkOrder(t *testing.T) {
 // checkKubernetes checks that the node was cordoned and drained, and that its Node was replaced by
 // an equivalent one while the machine was off.
 func (w wireLog) checkKubernetes(t *testing.T, oldNode kube.Node, cluster *fakes.Cluster) {
-	isRequest := func(what string) func(lab.Event) bool {
-		return func(e lab.Event) bool { return e.Source == lab.Kubernetes && e.What == what }
+	isRequest := func(what string) func(labtest.Event) bool {
+		return func(e labtest.Event) bool { return e.Source == lab.Kubernetes && e.What == what }
 	}
 	cordon := w.findEvent(t, 0, isRequest("patch nodes"))
 	require.Contains(t, string(w.events[cordon].HTTP.Body), `"unschedulable":true`)
 	require.Contains(t, string(w.events[cordon].HTTP.Body), "lifecycle.ncnkit.io/cordoned-by")
 
-	wipe := w.findEvent(t, cordon, func(e lab.Event) bool {
+	wipe := w.findEvent(t, cordon, func(e labtest.Event) bool {
 		return e.Source == lab.SSH && e.SSH.Command == "ncn.wipe-start"
 	})
 	evicted := 0
@@ -196,16 +197,20 @@ func (w wireLog) checkKubernetes(t *testing.T, oldNode kube.Node, cluster *fakes
 // checkServices checks that CFS was queried before the drain and after the boot, and that CPS was
 // redeployed on the node.
 func (w wireLog) checkServices(t *testing.T) {
-	cfs := func(e lab.Event) bool {
+	cfs := func(e labtest.Event) bool {
 		return e.Source == lab.HTTP && e.Node == w.node.Name && strings.HasPrefix(e.HTTP.Path, "/apis/cfs/") &&
 			e.HTTP.Status == http.StatusOK
 	}
 	first := w.findEvent(t, 0, cfs)
-	cordon := w.findEvent(t, first, func(e lab.Event) bool { return e.What == "patch nodes" })
-	booted := w.findEvent(t, cordon, func(e lab.Event) bool { return e.What == lab.Booted && e.Node == w.node.Name })
+	cordon := w.findEvent(t, first, func(e labtest.Event) bool { return e.What == "patch nodes" })
+	booted := w.findEvent(
+		t,
+		cordon,
+		func(e labtest.Event) bool { return e.What == lab.Booted && e.Node == w.node.Name },
+	)
 	w.findEvent(t, booted, cfs)
 
-	deployed := w.findEvent(t, booted, func(e lab.Event) bool {
+	deployed := w.findEvent(t, booted, func(e labtest.Event) bool {
 		return e.Source == lab.HTTP && e.HTTP.Method == http.MethodPut
 	})
 	require.Equal(t, "/apis/v2/cps/deployment", w.events[deployed].HTTP.Path)
@@ -236,14 +241,14 @@ func (w wireLog) checkPulls(t *testing.T, plan *journal.PlanRecord, inventory []
 		if n.Role == lifecycle.Worker && n.Name != w.node.Name {
 			want = len(images)
 		}
-		require.Equal(t, want, w.countEvents(func(e lab.Event) bool {
+		require.Equal(t, want, w.countEvents(func(e labtest.Event) bool {
 			return e.Source == lab.SSH && e.Node == n.Name && e.SSH.SHA256 == hex.EncodeToString(sum[:]) &&
 				e.SSH.Exit != nil && e.SSH.Exit.Status == 0
 		}), n.Name)
 	}
 }
 
-func (w wireLog) countEvents(match func(lab.Event) bool) int {
+func (w wireLog) countEvents(match func(labtest.Event) bool) int {
 	n := 0
 	for _, e := range w.events {
 		if match(e) {
@@ -254,15 +259,15 @@ func (w wireLog) countEvents(match func(lab.Event) bool) int {
 }
 
 // findEvent returns the index of the first matching event at or after from. There must be one.
-func (w wireLog) findEvent(t *testing.T, from int, match func(lab.Event) bool) int {
+func (w wireLog) findEvent(t *testing.T, from int, match func(labtest.Event) bool) int {
 	t.Helper()
 	i := slices.IndexFunc(w.events[from:], match)
 	require.GreaterOrEqual(t, i, 0, "no such event from %d on", from)
 	return from + i
 }
 
-func matchChassisCommand(action string) func(lab.Event) bool {
-	return func(e lab.Event) bool { return e.What == "chassis command" && e.IPMI.Action == action }
+func matchChassisCommand(action string) func(labtest.Event) bool {
+	return func(e labtest.Event) bool { return e.What == "chassis command" && e.IPMI.Action == action }
 }
 
 func (w wireLog) checkPower(t *testing.T) {
@@ -276,14 +281,14 @@ func (w wireLog) checkPower(t *testing.T) {
 	}
 	require.Equal(t, []string{"off", "on"}, actions, "no more than needed")
 
-	opened := w.findEvent(t, 0, func(e lab.Event) bool { return e.What == "session opened" })
+	opened := w.findEvent(t, 0, func(e labtest.Event) bool { return e.What == "session opened" })
 	require.NotEmpty(t, w.events[opened].IPMI.User)
 	require.NotZero(t, w.events[opened].IPMI.Suite)
 	w.findEvent(t, w.findEvent(t, opened, matchChassisCommand("off")), matchChassisCommand("on"))
 
 	// The machine may be logged as down before the power-off command, but must be down before the
 	// power-on command.
-	down := w.findEvent(t, opened, func(e lab.Event) bool { return e.What == lab.Down && e.Node == w.node.Name })
+	down := w.findEvent(t, opened, func(e labtest.Event) bool { return e.What == lab.Down && e.Node == w.node.Name })
 	w.findEvent(t, down, matchChassisCommand("on"))
 }
 
@@ -291,13 +296,21 @@ func (w wireLog) checkPower(t *testing.T) {
 // (IPMI v2.0, table 28-14, parameter 5).
 func (w wireLog) checkBootDevice(t *testing.T) {
 	const validEFI, pxe = 0xa0, 0x04
-	wrote := w.findEvent(t, 0, func(e lab.Event) bool { return e.What == "boot option written" && e.IPMI.Param == 5 })
+	wrote := w.findEvent(
+		t,
+		0,
+		func(e labtest.Event) bool { return e.What == "boot option written" && e.IPMI.Param == 5 },
+	)
 	data, err := hex.DecodeString(w.events[wrote].IPMI.Data)
 	require.NoError(t, err)
 	require.Len(t, data, 5)
 	require.Equal(t, []byte{validEFI, pxe}, data[:2])
 
-	read := w.findEvent(t, wrote, func(e lab.Event) bool { return e.What == "boot option read" && e.IPMI.Param == 5 })
+	read := w.findEvent(
+		t,
+		wrote,
+		func(e labtest.Event) bool { return e.What == "boot option read" && e.IPMI.Param == 5 },
+	)
 	require.Equal(t, w.events[wrote].IPMI.Data, w.events[read].IPMI.Data)
 	w.findEvent(t, read, matchChassisCommand("off"))
 }
@@ -318,7 +331,7 @@ func (w wireLog) checkBSS(t *testing.T) {
 		require.Equal(t, []string{w.node.XName}, p.Hosts)
 		armed = append(armed, bss.IsDiskWipeArmed(p))
 
-		next := w.findEvent(t, i+1, func(e lab.Event) bool { return e.Source == lab.HTTP && e.Node == w.node.Name })
+		next := w.findEvent(t, i+1, func(e labtest.Event) bool { return e.Source == lab.HTTP && e.Node == w.node.Name })
 		require.Equal(t, http.MethodGet, w.events[next].HTTP.Method, "each write is read back")
 		require.Equal(t, http.StatusOK, w.events[next].HTTP.Status)
 		u, err := url.Parse(w.events[next].HTTP.Path)

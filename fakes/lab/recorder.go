@@ -20,7 +20,8 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/fakebmc"
 	"github.com/ncnkit/lifecycle/fakes/fakehttp"
-	"github.com/ncnkit/lifecycle/fakes/fakessh"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/redfishserver"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/wirelog"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -35,8 +36,8 @@ type eventRecorder struct {
 	err  error // the first write error
 	seen map[string]machineState
 
-	first       *ClusterDetail // nil until the first observation
-	last, least ClusterDetail
+	first       *wirelog.ClusterDetail // nil until the first observation
+	last, least wirelog.ClusterDetail
 }
 
 // machineState is the state in which the recorder last saw a machine.
@@ -70,7 +71,7 @@ func (r *eventRecorder) close() error {
 }
 
 // recordEvent writes an event to wire.jsonl, after any unrecorded machine state changes.
-func (r *eventRecorder) recordEvent(e Event) {
+func (r *eventRecorder) recordEvent(e wireEvent) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.recordStateChangesLocked()
@@ -90,7 +91,7 @@ func (r *eventRecorder) recordStateChangesLocked() {
 }
 
 func (r *eventRecorder) recordToleranceChange() {
-	var now ClusterDetail
+	var now wirelog.ClusterDetail
 	now.Masters, now.Storage = r.cluster.FailureTolerance()
 	if r.first == nil {
 		r.first = &now
@@ -99,8 +100,11 @@ func (r *eventRecorder) recordToleranceChange() {
 	}
 	if now != r.last {
 		r.last = now
-		r.least = ClusterDetail{Masters: min(r.least.Masters, now.Masters), Storage: min(r.least.Storage, now.Storage)}
-		r.writeEvent(Event{Source: Cluster, What: Tolerates, Cluster: &now})
+		r.least = wirelog.ClusterDetail{
+			Masters: min(r.least.Masters, now.Masters),
+			Storage: min(r.least.Storage, now.Storage),
+		}
+		r.writeEvent(wireEvent{Source: Cluster, What: Tolerates, Cluster: &now})
 	}
 }
 
@@ -114,7 +118,7 @@ func (r *eventRecorder) recordMachineChanges() {
 		r.seen[m.Name()] = current
 
 		detail := &MachineDetail{Generation: current.generation, BootID: current.boot, Image: readBootedImage(m)}
-		record := func(what string) { r.writeEvent(Event{Source: World, Node: m.Name(), What: what, Machine: detail}) }
+		record := func(what string) { r.writeEvent(wireEvent{Source: World, Node: m.Name(), What: what, Machine: detail}) }
 		hasRebooted := current.boot != previous.boot
 		wentDown := !current.up || hasRebooted
 		if previous.up && wentDown {
@@ -161,7 +165,7 @@ func readBootedImage(m *fakes.Machine) string {
 	return image
 }
 
-func (r *eventRecorder) writeEvent(e Event) {
+func (r *eventRecorder) writeEvent(e wireEvent) {
 	if r.file == nil {
 		return
 	}
@@ -184,34 +188,34 @@ func (r *eventRecorder) writeEvent(e Event) {
 		json.RawMessage(line))
 }
 
-func (r *eventRecorder) recordSSHEvent(e fakessh.Event) {
-	detail := &SSHDetail{
+func (r *eventRecorder) recordSSHEvent(e wirelog.SSHEvent) {
+	detail := &wirelog.SSHDetail{
 		Remote: e.Remote, User: e.User, Key: e.Key, Accepted: e.Accepted, SHA256: e.Sum, FirstLine: e.FirstLine,
 		Command: e.Name,
 	}
-	if e.Type == fakessh.Exit {
-		detail.Exit = &Exit{Status: e.Status, In: e.In, Out: e.Out, Err: e.Err}
+	if e.Type == wirelog.SSHExit {
+		detail.Exit = &wirelog.Exit{Status: e.Status, In: e.In, Out: e.Out, Err: e.Err}
 	}
-	r.recordEvent(Event{Source: SSH, Node: e.Node, What: string(e.Type), SSH: detail})
+	r.recordEvent(wireEvent{Source: SSH, Node: e.Node, What: string(e.Type), SSH: detail})
 }
 
 func (r *eventRecorder) recordIPMIEvent(node string, e fakebmc.Event) {
-	r.recordEvent(Event{Source: IPMI, Node: node, What: string(e.Type), IPMI: &IPMIDetail{
+	r.recordEvent(wireEvent{Source: IPMI, Node: node, What: string(e.Type), IPMI: &wirelog.IPMIDetail{
 		BMC: e.BMC.Name, User: e.User, Suite: e.Suite, Action: string(e.Action), Param: e.Param,
 		Data: hex.EncodeToString(e.Data),
 		Code: int(e.Code), Lost: e.Lost,
 	}})
 }
 
-func (r *eventRecorder) recordRedfishRequest(node string, e fakebmc.RedfishEvent) {
-	r.recordEvent(Event{Source: Redfish, Node: node, What: "request", Redfish: &RedfishDetail{
+func (r *eventRecorder) recordRedfishRequest(node string, e redfishserver.Event) {
+	r.recordEvent(wireEvent{Source: Redfish, Node: node, What: "request", Redfish: &wirelog.RedfishDetail{
 		BMC: e.BMC.Name, User: e.User, Method: e.Method, Path: e.Path, Reset: e.Reset, Boot: e.Boot,
 		Status: e.Status, Lost: e.Lost,
 	}})
 }
 
 func (r *eventRecorder) recordHTTPRequest(e fakehttp.Event) {
-	detail := &HTTPDetail{Method: e.Method, Path: e.Path, Status: e.Status}
+	detail := &wirelog.HTTPDetail{Method: e.Method, Path: e.Path, Status: e.Status}
 	u, err := url.ParseRequestURI(e.Path)
 	if err != nil {
 		u = &url.URL{}
@@ -230,7 +234,7 @@ func (r *eventRecorder) recordHTTPRequest(e fakehttp.Event) {
 	case strings.HasPrefix(u.Path, "/apis/v2/cps/"):
 		node = r.nodeNameIfKnown(u.Query().Get("nodes"))
 	}
-	r.recordEvent(Event{Source: HTTP, Node: node, What: "request", HTTP: detail})
+	r.recordEvent(wireEvent{Source: HTTP, Node: node, What: "request", HTTP: detail})
 }
 
 // singleHostOfBody returns the host that boot parameters are for, or the node that projectors are

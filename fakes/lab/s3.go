@@ -17,6 +17,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/wirelog"
 )
 
 // bucketName is the bucket in which CSM keeps its own backups.
@@ -183,8 +184,8 @@ func (r *eventRecorder) recordS3Requests(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		response := httptest.NewRecorder()
 		next.ServeHTTP(response, req)
-		detail := &HTTPDetail{Method: req.Method, Path: req.URL.RequestURI(), Status: response.Code}
-		r.recordEvent(Event{Source: S3, What: "request", HTTP: detail})
+		detail := &wirelog.HTTPDetail{Method: req.Method, Path: req.URL.RequestURI(), Status: response.Code}
+		r.recordEvent(wireEvent{Source: S3, What: "request", HTTP: detail})
 
 		for name, values := range response.Header() {
 			w.Header()[name] = values

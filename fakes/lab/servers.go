@@ -17,6 +17,8 @@ import (
 	"github.com/ncnkit/lifecycle/fakes/fakeetcd"
 	"github.com/ncnkit/lifecycle/fakes/fakehttp"
 	"github.com/ncnkit/lifecycle/fakes/fakessh"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/redfishserver"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/simenv"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/ncn/csm"
 	"github.com/ncnkit/lifecycle/ncn/kubeadm"
@@ -63,10 +65,12 @@ func (l *Lab) serveSSH(access *accessInfo) error {
 		}
 	}
 
-	srv, err := fakessh.Serve(fakessh.Config{
+	cfg := fakessh.Config{
 		Cluster: l.cluster, Addr: loopback, AuthorizedKeys: []ssh.PublicKey{access.key}, Names: names,
-		NodeAddrs: addrs, OnEvent: l.wire.recordSSHEvent,
-	})
+		NodeAddrs: addrs,
+	}
+	cfg.Internals(simenv.Key{}).OnEvent = l.wire.recordSSHEvent
+	srv, err := fakessh.Serve(cfg)
 	if err != nil {
 		return err
 	}
@@ -115,9 +119,9 @@ func (l *Lab) serveBMC(access *accessInfo, n lifecycle.Node) error {
 		name = ipmi.Addr()
 	}
 	if l.cfg.Redfish {
-		redfish, err := fakebmc.ServeRedfish(fakebmc.RedfishConfig{
+		redfish, err := redfishserver.Serve(redfishserver.Config{
 			Addr: ipmi.Addr(), BMC: bmc, Backend: l.cluster.Power(), Username: cred.Username, Password: password,
-			OnEvent: func(e fakebmc.RedfishEvent) { l.wire.recordRedfishRequest(n.Name, e) },
+			OnEvent: func(e redfishserver.Event) { l.wire.recordRedfishRequest(n.Name, e) },
 		})
 		if err != nil {
 			return errors.Join(err, ipmi.Close())

@@ -1,12 +1,9 @@
 package lab
 
 import (
-	"bytes"
-	"encoding/json"
-	"os"
 	"time"
 
-	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/wirelog"
 )
 
 // Source is the protocol or component in which the lab observed an [Event].
@@ -26,9 +23,9 @@ const (
 	Cluster    Source = "cluster" // not seen on the wire: the number of masters or storage nodes that may fail changed
 )
 
-// Values of Event.What for the sources World and Cluster. The other sources use fakessh.EventType,
-// fakebmc.EventType, "request" for HTTP and Redfish, and the verb and resource for Kubernetes
-// ("create pods/eviction").
+// Values of Event.What for the sources World and Cluster. The other sources use words such as
+// "auth" and "exec" for SSH, fakebmc.EventType for IPMI, "request" for HTTP and Redfish, and the
+// verb and resource for Kubernetes ("create pods/eviction").
 const (
 	Booted    = "boot"      // the operating system has booted; also logged for each machine at startup
 	Installed = "installed" // the machine got a new operating system
@@ -36,8 +33,8 @@ const (
 	Tolerates = "tolerates" // the cluster's fault tolerance changed
 )
 
-// Event is one line of wire.jsonl. Only the detail field that matches Source is set. Events contain
-// no secrets.
+// Event is one line of wire.jsonl. The file also has the details of each request, which are meant
+// for people and may change. Events contain no secrets.
 //
 // A request is recorded when its response is sent, after any machine state changes up to that
 // point. At high speeds, a machine may therefore be logged as down just before the command that
@@ -48,74 +45,13 @@ type Event struct {
 	Node   string    `json:"node,omitempty"` // empty if the event is not about a single node
 	What   string    `json:"what"`
 
-	SSH     *SSHDetail     `json:"ssh,omitempty"`
-	HTTP    *HTTPDetail    `json:"http,omitempty"` // also for Kubernetes and S3
-	IPMI    *IPMIDetail    `json:"ipmi,omitempty"`
-	Redfish *RedfishDetail `json:"redfish,omitempty"`
-	Machine *MachineDetail `json:"machine,omitempty"`
-	Cluster *ClusterDetail `json:"cluster,omitempty"`
+	Machine *MachineDetail `json:"machine,omitempty"` // set for the source World
 }
 
-// ClusterDetail reports how many more masters etcd can lose, and how many more storage nodes Ceph
-// can lose. A negative number means that the service has failed.
-type ClusterDetail struct {
-	Masters int `json:"masters"`
-	Storage int `json:"storage"`
-}
-
-// SSHDetail describes an SSH connection, or a command on it.
-type SSHDetail struct {
-	Remote string `json:"remote"` // address of the client
-
-	User     string `json:"user,omitempty"`     // for a login
-	Key      string `json:"key,omitempty"`      // for a login: fingerprint of the client's key
-	Accepted bool   `json:"accepted,omitempty"` // for a login
-
-	SHA256    string `json:"sha256,omitempty"`    // hash of the command's text, in hex
-	FirstLine string `json:"firstLine,omitempty"` // first line of the command's text
-	Command   string `json:"command,omitempty"`   // name of a known script, such as "ncn.inspect"
-
-	Exit *Exit `json:"exit,omitempty"` // set when a command has exited
-}
-
-// Exit is how a command ended.
-type Exit struct {
-	Status int   `json:"status"` // -1 when the connection was cut before the exit status was sent
-	In     int64 `json:"in"`     // bytes of standard input, output and error
-	Out    int64 `json:"out"`
-	Err    int64 `json:"err"`
-}
-
-// HTTPDetail describes a request and its response.
-type HTTPDetail struct {
-	Method string          `json:"method"`
-	Path   string          `json:"path"` // with the query
-	Status int             `json:"status"`
-	Body   json.RawMessage `json:"body,omitempty"` // for writes to BSS, CPS or Kubernetes
-}
-
-// IPMIDetail describes an event at a BMC that speaks IPMI.
-type IPMIDetail struct {
-	BMC    string `json:"bmc"` // its xname
-	User   string `json:"user,omitempty"`
-	Suite  int    `json:"suite,omitempty"`  // cipher suite (IPMI v2.0, table 22-20)
-	Action string `json:"action,omitempty"` // set for a chassis command
-	Param  int    `json:"param,omitempty"`  // number of a boot option (IPMI v2.0, table 28-14)
-	Data   string `json:"data,omitempty"`   // value of a boot option, in hex
-	Code   int    `json:"code"`             // completion code of the response; 0 is success
-	Lost   bool   `json:"lost,omitempty"`   // no response was sent
-}
-
-// RedfishDetail describes a request to a BMC and its response.
-type RedfishDetail struct {
-	BMC    string `json:"bmc"` // its xname
-	User   string `json:"user,omitempty"`
-	Method string `json:"method"`
-	Path   string `json:"path"`
-	Reset  string `json:"reset,omitempty"` // ResetType of a reset
-	Boot   string `json:"boot,omitempty"`  // body of a boot override
-	Status int    `json:"status"`
-	Lost   bool   `json:"lost,omitempty"` // no response was sent
+// wireEvent is a complete line of wire.jsonl.
+type wireEvent struct {
+	Event
+	wirelog.Details
 }
 
 // MachineDetail is the state of a machine after a change.
@@ -128,23 +64,4 @@ type MachineDetail struct {
 // ReadEvents returns the events in a wire.jsonl file, oldest first. It ignores an incomplete last
 // line. It returns errors from os.ReadFile unchanged, and an error of kind Invalid if a line is not
 // an event.
-func ReadEvents(path string) ([]Event, error) {
-	text, err := os.ReadFile(path)
-	if err != nil {
-		return nil, err
-	}
-
-	var events []Event
-	for line := range bytes.Lines(text) {
-		if !bytes.HasSuffix(line, []byte("\n")) {
-			break
-		}
-		var e Event
-		if err := json.Unmarshal(line, &e); err != nil {
-			return nil, lifecycle.Invalid.Errorf("line %d of %s is not an event: %w",
-				len(events)+1, path, err)
-		}
-		events = append(events, e)
-	}
-	return events, nil
-}
+func ReadEvents(path string) ([]Event, error) { return wirelog.Read[Event](path) }

@@ -42,6 +42,7 @@ type Cluster interface {
 	JoinSpire()
 	KubeStore() kubemodel.Store
 	ListCPSWorkers(ctx context.Context, nodes ...string) ([]csm.Projector, error)
+	LoadBSS(r io.Reader) error
 	MachineAtAddress(name string) *fakes.Machine
 	SLSHardwareOf(n lifecycle.Node) membss.SLSHardware
 
