@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"fmt"
 	"slices"
 
 	"github.com/ncnkit/lifecycle"
@@ -185,7 +186,7 @@ func (d Definition[S, F]) callRollout(id string, j scheduler.Job) (r *scheduler.
 func (d Definition[S, F]) callCheckCanExecute(j scheduler.Job) error {
 	spec, facts, err := decodeJob[S, F](j)
 	if err != nil {
-		return err
+		return fmt.Errorf("%w; upgrade this program, or cancel the job", err)
 	}
 	if d.CheckCanExecute == nil {
 		return nil

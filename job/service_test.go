@@ -121,7 +121,10 @@ func TestProgramRefusesAJobWithAnUnknownOption(t *testing.T) {
 		Rollout: func(string, olderSpec, struct{}) (*rollout.Rollout, error) { panic("must not be called") },
 	})
 
-	require.ErrorIs(t, job.New(site.store, older).Execute(t.Context(), id), lifecycle.Invalid)
+	err := job.New(site.store, older).Execute(t.Context(), id)
+
+	require.ErrorIs(t, err, lifecycle.Invalid)
+	require.ErrorContains(t, err, "upgrade this program, or cancel the job")
 }
 
 func TestRunWithoutAJournal(t *testing.T) {
