@@ -9,6 +9,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/crus"
 	"github.com/ncnkit/lifecycle/fakes/memcompute"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/computemodel"
 	"github.com/ncnkit/lifecycle/job"
 )
 
@@ -134,7 +135,7 @@ func TestNodeWhoseDrainCannotBeRemovedHasFailed(t *testing.T) {
 		sc.RunJobs(sc.nodes[0], time.Hour)
 		time.AfterFunc(time.Minute, func() {
 			sc.killNodes(sc.nodes[0])
-			sc.ConfigureSlurm(memcompute.SlurmConfig{IsUnprivileged: true})
+			sc.ConfigureSlurm(computemodel.SlurmConfig{IsUnprivileged: true})
 		})
 
 		err := sc.runSession()

@@ -12,6 +12,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes/memcompute"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/computemodel"
 )
 
 func TestInvalidRegistrationHasSlurmsReason(t *testing.T) {
@@ -29,7 +30,7 @@ func TestInvalidRegistrationHasSlurmsReason(t *testing.T) {
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			runScenario(t, size{nodes: 2, step: 2}, func(t *testing.T, sc *scenario) {
-				sc.ConfigureSlurm(memcompute.SlurmConfig{ReplacesReason: tt.replacesReason})
+				sc.ConfigureSlurm(computemodel.SlurmConfig{ReplacesReason: tt.replacesReason})
 				sc.SetBootFault(sc.nodes[1], memcompute.LowMemory)
 
 				err := sc.runSession()

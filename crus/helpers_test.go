@@ -11,6 +11,8 @@ import (
 	"github.com/ncnkit/lifecycle/crus"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/memcompute"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/computemodel"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/journal"
 )
@@ -19,9 +21,9 @@ var spec = crus.Spec{StartingLabel: "to-upgrade", UpgradingLabel: "upgrading", F
 	UpgradeStepSize: 4, UpgradeTemplateID: "cos-2.5", WorkloadManagerType: "slurm"}
 
 // newTestCluster returns compute nodes that are all to be upgraded.
-func newTestCluster(tb fakes.TB, nodes int) (*fakes.Cluster, memcompute.Admin) {
+func newTestCluster(tb fakes.TB, nodes int) (*fakes.Cluster, *computemodel.Admin) {
 	cluster := fakes.NewCluster(tb, fakes.Layout{Compute: nodes})
-	compute := cluster.Compute()
+	compute := fakeaccess.ClusterOf(cluster).ComputeAdmin()
 	compute.CreateGroup("to-upgrade", compute.Nodes()...)
 	compute.CreateGroup("upgrading")
 	compute.CreateGroup("failed")

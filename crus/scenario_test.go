@@ -20,13 +20,15 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/fakehttp"
 	"github.com/ncnkit/lifecycle/fakes/memcompute"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/computemodel"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/power"
 )
 
 // scenario is a session with default settings on a cluster in memory.
 type scenario struct {
-	memcompute.Admin
+	*computemodel.Admin
 	t       *testing.T
 	cluster *fakes.Cluster
 	session crus.Session
@@ -34,7 +36,7 @@ type scenario struct {
 }
 
 func newScenario(t *testing.T, cluster *fakes.Cluster, session crus.Session) *scenario {
-	compute := cluster.Compute()
+	compute := fakeaccess.ClusterOf(cluster).ComputeAdmin()
 	return &scenario{Admin: compute, t: t, cluster: cluster, session: session, nodes: compute.Nodes()}
 }
 
@@ -147,12 +149,12 @@ func runWithBMCs(t *testing.T, size size, f func(*testing.T, *scenario)) {
 }
 
 // useScontrolReboot boots the nodes as docs/guides/slurm.md says.
-func (s *scenario) useScontrolReboot(cfg memcompute.SlurmConfig) {
+func (s *scenario) useScontrolReboot(cfg computemodel.SlurmConfig) {
 	s.ConfigureSlurm(cfg)
 	s.session.Boot = direct.New(direct.Config{WLM: s.session.WLM, Command: s.ScontrolReboot, CommandUsesWLM: true})
 }
 
-var slurmForReboots = memcompute.SlurmConfig{HasRebootProgram: true, ResumeTimeout: 20 * time.Minute}
+var slurmForReboots = computemodel.SlurmConfig{HasRebootProgram: true, ResumeTimeout: 20 * time.Minute}
 
 // killNodes powers the nodes off, and keeps them from booting again.
 func (s *scenario) killNodes(nodes ...string) {

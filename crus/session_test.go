@@ -18,6 +18,7 @@ import (
 	"github.com/ncnkit/lifecycle/crus"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/memcompute"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/computemodel"
 	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/journal"
@@ -67,18 +68,18 @@ func TestSlurmKilled(t *testing.T) {
 func TestLostDrains(t *testing.T) {
 	tests := map[string]struct {
 		after     fakes.Op // the drain is lost after the first such call
-		loseDrain func(*testing.T, *fakes.Cluster, memcompute.Admin)
+		loseDrain func(*testing.T, *fakes.Cluster, *computemodel.Admin)
 	}{
 		"of idle nodes, a second after it": {
 			after: fakes.SlurmUpdate,
-			loseDrain: func(_ *testing.T, _ *fakes.Cluster, compute memcompute.Admin) {
+			loseDrain: func(_ *testing.T, _ *fakes.Cluster, compute *computemodel.Admin) {
 				time.AfterFunc(time.Second, func() { compute.KillAndRestartSlurmctld(time.Second) })
 				time.AfterFunc(3*time.Second, func() { compute.KeepAllNodesBusy(time.Hour) })
 			},
 		},
 		"right before the reboot": {
 			after: fakes.GroupChange,
-			loseDrain: func(t *testing.T, cluster *fakes.Cluster, compute memcompute.Admin) {
+			loseDrain: func(t *testing.T, cluster *fakes.Cluster, compute *computemodel.Admin) {
 				compute.KeepAllNodesBusy(time.Hour)
 				require.NoError(t, cluster.Slurm().Resume(context.Background(), compute.Nodes()[:1]))
 				time.Sleep(5 * time.Second)
@@ -88,7 +89,7 @@ func TestLostDrains(t *testing.T) {
 		},
 		"while the nodes boot": {
 			after: fakes.BOSStart,
-			loseDrain: func(t *testing.T, cluster *fakes.Cluster, compute memcompute.Admin) {
+			loseDrain: func(t *testing.T, cluster *fakes.Cluster, compute *computemodel.Admin) {
 				first := compute.Nodes()[0]
 				time.AfterFunc(3*time.Minute, func() {
 					_ = cluster.Slurm().Resume(context.Background(), []string{first})

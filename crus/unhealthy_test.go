@@ -17,6 +17,7 @@ import (
 	"github.com/ncnkit/lifecycle/crus"
 	"github.com/ncnkit/lifecycle/crus/direct"
 	"github.com/ncnkit/lifecycle/fakes/memcompute"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/computemodel"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/power"
@@ -251,7 +252,7 @@ func TestNoNodeFailsForSleeping(t *testing.T) {
 // Slurm 22.05 removes the drain at ResumeTimeout, which is shorter than a boot by default.
 func TestBootLongerThanResumeTimeout(t *testing.T) {
 	runWithBMCs(t, size{nodes: 3, step: 2}, func(t *testing.T, sc *scenario) {
-		sc.useScontrolReboot(memcompute.SlurmConfig{HasRebootProgram: true})
+		sc.useScontrolReboot(computemodel.SlurmConfig{HasRebootProgram: true})
 		time.AfterFunc(50*time.Second, func() { sc.Drain(sc.nodes[0], "ticket 4711") })
 
 		status := sc.runJob()
@@ -273,7 +274,7 @@ func (s returnsToService) Settings(ctx context.Context) (crus.WLMSettings, error
 }
 
 func TestSettingsOfSlurmAreCheckedBeforehand(t *testing.T) {
-	shortTimeout := memcompute.SlurmConfig{HasRebootProgram: true}
+	shortTimeout := computemodel.SlurmConfig{HasRebootProgram: true}
 	tests := map[string]struct {
 		setUp    func(*scenario)
 		want     lifecycle.Kind
@@ -287,10 +288,10 @@ func TestSettingsOfSlurmAreCheckedBeforehand(t *testing.T) {
 			sc.session.WLM = returnsToService{sc.session.WLM}
 		}},
 		"no RebootProgram": {want: lifecycle.Precondition, setUp: func(sc *scenario) {
-			sc.useScontrolReboot(memcompute.SlurmConfig{ResumeTimeout: time.Hour})
+			sc.useScontrolReboot(computemodel.SlurmConfig{ResumeTimeout: time.Hour})
 		}},
 		"no permissions": {want: lifecycle.Precondition, setUp: func(sc *scenario) {
-			sc.ConfigureSlurm(memcompute.SlurmConfig{IsUnprivileged: true})
+			sc.ConfigureSlurm(computemodel.SlurmConfig{IsUnprivileged: true})
 		}},
 	}
 

@@ -422,7 +422,7 @@ func (c clusterInternals) MachineAtAddress(name string) *Machine {
 
 // RunDueTimers runs the timers that are due. Network servers call RunDueTimers periodically, so
 // that machines boot without requests.
-func (c *Cluster) RunDueTimers() {
+func (c clusterInternals) RunDueTimers() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.clock.RunDueTimers()

@@ -38,6 +38,9 @@ const (
 // Compute returns a handle for controlling the cluster's compute nodes: see [Layout].Compute.
 func (c *Cluster) Compute() memcompute.Admin { return c.compute.Admin() }
 
+// ComputeAdmin is like [Cluster.Compute], but also has the internal methods.
+func (c clusterInternals) ComputeAdmin() *computemodel.Admin { return c.compute.Admin() }
+
 // ComputeStore returns the records of BOS and the groups of HSM, for HTTP servers.
 func (c clusterInternals) ComputeStore() computemodel.Store { return c.compute.Store() }
 

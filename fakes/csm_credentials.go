@@ -15,7 +15,7 @@ const CredentialRead Op = "credentials.read"
 // SetBMCCredential changes the credential for a node's BMC in the site's credential store. The zero
 // Credential removes it. A network BMC from package fakebmc keeps its password, which must be
 // changed separately.
-func (c *Cluster) SetBMCCredential(node string, cred lifecycle.Credential) {
+func (c clusterInternals) SetBMCCredential(node string, cred lifecycle.Credential) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if m := c.machines[node]; m != nil {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/blockdev"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
 	"github.com/ncnkit/lifecycle/power"
 )
 
@@ -44,7 +45,7 @@ func setPowerAndWait(t *testing.T, cluster *fakes.Cluster, node string, action p
 	t.Helper()
 	setPower(t, cluster, node, action)
 	time.Sleep(fastLayout.PowerDelay)
-	cluster.RunDueTimers()
+	fakeaccess.ClusterOf(cluster).RunDueTimers()
 }
 
 // reinstallNode boots a node with blank disks, and returns at the end of cloud-init.

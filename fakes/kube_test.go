@@ -47,7 +47,7 @@ func TestKubeConforms(t *testing.T) {
 			Object: kube.ObjectQuery{
 				Version: "v1", Resource: "configmaps", Namespace: "nexus", Name: "cray-precache-images",
 			},
-			Compact: admin.CompactWatchHistory,
+			Compact: fakeaccess.ClusterOf(cluster).KubeAdmin().CompactWatchHistory,
 		})
 
 		require.Empty(t, cluster.Check())
@@ -558,7 +558,7 @@ func TestKubeAPIServerOutage(t *testing.T) {
 
 		time.Sleep(time.Minute) // the API server is back
 		ended = watch()
-		admin.EndWatches()
+		fakeaccess.ClusterOf(cluster).KubeAdmin().EndWatches()
 		require.NoError(t, <-ended)
 
 		ended = watch()

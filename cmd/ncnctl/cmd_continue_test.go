@@ -9,6 +9,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -43,7 +44,7 @@ func TestNodeThatCameUpLateIsLeftToItsJob(t *testing.T) {
 				jobs := job.New(o.site.Journal, ncn.Kind(o.site))
 				require.ErrorIs(o.t, jobs.Run(o.t.Context(), spec, job.WithID("j")), lifecycle.Timeout)
 				time.Sleep(24 * time.Hour) // the node comes up after the job has timed out
-				o.RunDueTimers()
+				fakeaccess.ClusterOf(o.Cluster).RunDueTimers()
 
 				changes := len(o.Calls())
 				stdout, _ := o.expect(exitOK, "show "+host)

@@ -120,7 +120,7 @@ func TestMissingAccessIsNamed(t *testing.T) {
 			fakeaccess.ClusterOf(l.Cluster()).RemoveNodeFromHSM("ncn-m001")
 		},
 		"SCSD": func(_ *testing.T, l *lab.Lab) {
-			l.Cluster().SetBMCCredential("ncn-m001", lifecycle.Credential{})
+			fakeaccess.ClusterOf(l.Cluster()).SetBMCCredential("ncn-m001", lifecycle.Credential{})
 		},
 		"bmcs.locks.allowLocked": func(t *testing.T, l *lab.Lab) {
 			editSiteFile(t, l, "allowLocked:", "allowUnasked:")

@@ -16,7 +16,8 @@ import (
 	"github.com/ncnkit/lifecycle/crus"
 	"github.com/ncnkit/lifecycle/crus/direct"
 	"github.com/ncnkit/lifecycle/fakes"
-	"github.com/ncnkit/lifecycle/fakes/memcompute"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/computemodel"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
 	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/journal"
@@ -45,7 +46,8 @@ func newScriptedUpgrade(t *testing.T, nodes int) *scriptedUpgrade {
 	u.Cluster, u.session = newTestCluster(t, nodes)
 	u.session.ID = "11111111-1111-4111-8111-111111111111"
 	u.session.MaxFailed = 1
-	u.Compute().ConfigureSlurm(memcompute.SlurmConfig{HasRebootProgram: true, ResumeTimeout: time.Hour})
+	slurm := computemodel.SlurmConfig{HasRebootProgram: true, ResumeTimeout: time.Hour}
+	fakeaccess.ClusterOf(u.Cluster).ComputeAdmin().ConfigureSlurm(slurm)
 	u.cfg = direct.Config{
 		Script: `select-image "$IMAGE"; scontrol reboot "$NODE"`, Shell: direct.Shell{Runner: u}, WLM: u.Slurm(),
 	}
@@ -61,7 +63,7 @@ func (u *scriptedUpgrade) Run(ctx context.Context, _ lifecycle.Node, cmd lifecyc
 	if u.cfg.Power != nil { // the script only selects the image
 		return lifecycle.Result{}, nil
 	}
-	if err := u.Compute().ScontrolReboot(ctx, node, ""); err != nil {
+	if err := fakeaccess.ClusterOf(u.Cluster).ComputeAdmin().ScontrolReboot(ctx, node, ""); err != nil {
 		return lifecycle.Result{}, scriptError(err.Error())
 	}
 	return lifecycle.Result{}, nil
@@ -70,7 +72,7 @@ func (u *scriptedUpgrade) Run(ctx context.Context, _ lifecycle.Node, cmd lifecyc
 // stopSlurmctldInFirstRun makes slurmctld stop before the first request reaches it.
 func (u *scriptedUpgrade) stopSlurmctldInFirstRun(outage time.Duration) {
 	u.firstRun = func(context.Context, string, lifecycle.Command) error {
-		u.Compute().KillAndRestartSlurmctld(outage)
+		fakeaccess.ClusterOf(u.Cluster).ComputeAdmin().KillAndRestartSlurmctld(outage)
 		return scriptError(connectFailure)
 	}
 }
@@ -79,10 +81,10 @@ func (u *scriptedUpgrade) stopSlurmctldInFirstRun(outage time.Duration) {
 // script fail.
 func (u *scriptedUpgrade) stopSlurmctldAfterFirstRequest(t *testing.T, outage time.Duration) {
 	u.firstRun = func(ctx context.Context, node string, _ lifecycle.Command) error {
-		if err := u.Compute().ScontrolReboot(ctx, node, ""); err != nil {
+		if err := fakeaccess.ClusterOf(u.Cluster).ComputeAdmin().ScontrolReboot(ctx, node, ""); err != nil {
 			t.Error(err)
 		}
-		u.Compute().KillAndRestartSlurmctld(outage)
+		fakeaccess.ClusterOf(u.Cluster).ComputeAdmin().KillAndRestartSlurmctld(outage)
 		return scriptError(connectFailure)
 	}
 }
@@ -138,7 +140,7 @@ func TestSlurmctldOutageRightBeforeTheScriptFailsNoNode(t *testing.T) {
 					isRebootPlan := r.Plan != nil && r.Plan.Kind == "crus.direct"
 					isOfReboot := r.Step == "command" || isRebootPlan
 					if !before && isOfReboot && r.Type == record && !hasStopped.Swap(true) {
-						u.Compute().KillAndRestartSlurmctld(45 * time.Minute)
+						fakeaccess.ClusterOf(u.Cluster).ComputeAdmin().KillAndRestartSlurmctld(45 * time.Minute)
 					}
 					return nil
 				})
@@ -195,7 +197,7 @@ func TestRebootIsNotRepeatedWhileTheNodeDoesNotRespond(t *testing.T) {
 		u := newScriptedUpgrade(t, 1)
 		u.firstRun = func(_ context.Context, node string, _ lifecycle.Command) error {
 			u.Compute().PowerOff(node)
-			u.Compute().KillAndRestartSlurmctld(time.Minute)
+			fakeaccess.ClusterOf(u.Cluster).ComputeAdmin().KillAndRestartSlurmctld(time.Minute)
 			return scriptError(connectFailure)
 		}
 
@@ -212,7 +214,7 @@ func TestJobThatStartsAfterTheOutageIsNotKilled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		u := newScriptedUpgrade(t, 1)
 		u.firstRun = func(ctx context.Context, node string, _ lifecycle.Command) error {
-			u.Compute().KillAndRestartSlurmctld(time.Second)
+			fakeaccess.ClusterOf(u.Cluster).ComputeAdmin().KillAndRestartSlurmctld(time.Second)
 			time.Sleep(time.Minute) // until slurmctld is back
 			if err := u.Slurm().Resume(ctx, []string{node}); err != nil {
 				t.Error(err)

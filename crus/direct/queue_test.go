@@ -18,7 +18,8 @@ import (
 	"github.com/ncnkit/lifecycle/crus"
 	"github.com/ncnkit/lifecycle/crus/direct"
 	"github.com/ncnkit/lifecycle/fakes"
-	"github.com/ncnkit/lifecycle/fakes/memcompute"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/computemodel"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
 	"github.com/ncnkit/lifecycle/job"
 )
 
@@ -36,7 +37,8 @@ func newQueuedUpgrade(t *testing.T, takes time.Duration) *queuedUpgrade {
 	u.Cluster, u.session = newTestCluster(t, 30)
 	u.session.ID = "11111111-1111-4111-8111-111111111111"
 	u.session.UpgradeStepSize = 30
-	u.Compute().ConfigureSlurm(memcompute.SlurmConfig{HasRebootProgram: true, ResumeTimeout: time.Hour})
+	slurm := computemodel.SlurmConfig{HasRebootProgram: true, ResumeTimeout: time.Hour}
+	fakeaccess.ClusterOf(u.Cluster).ComputeAdmin().ConfigureSlurm(slurm)
 	u.cfg = direct.Config{WLM: u.Slurm(), Journal: u.Journal()}
 
 	var running atomic.Int32
@@ -56,7 +58,7 @@ func newQueuedUpgrade(t *testing.T, takes time.Duration) *queuedUpgrade {
 		if u.cfg.Power != nil {
 			return nil
 		}
-		return u.Compute().ScontrolReboot(ctx, node, image)
+		return fakeaccess.ClusterOf(u.Cluster).ComputeAdmin().ScontrolReboot(ctx, node, image)
 	}
 	return u
 }

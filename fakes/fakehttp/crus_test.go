@@ -18,6 +18,7 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/fakehttp"
 	"github.com/ncnkit/lifecycle/fakes/memcompute"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
 )
 
 // crusTransportVariants returns the transports of a CRUS session: in memory, and the HTTP adapters
@@ -94,7 +95,7 @@ func TestSessionOverTheWire(t *testing.T) {
 
 		require.ErrorAs(t, err, new(*crus.NodesError))
 		require.Equal(t, site.Nodes[1:2], compute.GroupMembers("failed"))
-		require.Equal(t, 2, compute.BootSessionCount())
+		require.Equal(t, 2, fakeaccess.ClusterOf(cluster).ComputeAdmin().BootSessionCount())
 		for _, node := range site.Nodes {
 			require.Equal(t, 1, compute.BootCount(node), node)
 		}

@@ -155,7 +155,7 @@ func TestCredentialsConform(t *testing.T) {
 				require.Len(t, other.Password.Reveal(), 20)
 
 				rotated := lifecycle.Credential{Username: "admin", Password: lifecycle.NewSecret("another secret")}
-				cluster.SetBMCCredential("ncn-w001", rotated)
+				fakeaccess.ClusterOf(cluster).SetBMCCredential("ncn-w001", rotated)
 				again, err := creds.Credential(t.Context(), "bmc/x3000c0s1b0")
 				require.NoError(t, err)
 				require.Equal(t, rotated, again)
@@ -165,7 +165,7 @@ func TestCredentialsConform(t *testing.T) {
 				require.NoError(t, err)
 				require.Equal(t, rotated, again)
 
-				cluster.SetBMCCredential("ncn-w001", lifecycle.Credential{})
+				fakeaccess.ClusterOf(cluster).SetBMCCredential("ncn-w001", lifecycle.Credential{})
 				for _, absent := range []string{"bmc/x3000c0s1b0", "bmc/x3000c0s9b0", "bmc/ncn-w001", "token"} {
 					_, err = creds.Credential(t.Context(), absent)
 					require.Equal(t, lifecycle.NotFound, lifecycle.KindOf(err), absent)
@@ -266,8 +266,8 @@ func TestLockResponses(t *testing.T) {
 func TestSecretResponses(t *testing.T) {
 	cluster := fakes.New(fakes.Layout{Workers: 2})
 	root := lifecycle.Credential{Username: "root", Password: lifecycle.NewSecret("initial0")}
-	cluster.SetBMCCredential("ncn-w001", root)
-	cluster.SetBMCCredential("ncn-w002", lifecycle.Credential{})
+	fakeaccess.ClusterOf(cluster).SetBMCCredential("ncn-w001", root)
+	fakeaccess.ClusterOf(cluster).SetBMCCredential("ncn-w002", lifecycle.Credential{})
 	var events []string
 	h := fakehttp.New(fakehttp.Config{Cluster: cluster, VaultRole: "ncn", VaultJWT: lifecycle.NewSecret("j-w-t"),
 		OnEvent: func(e fakehttp.Event) { events = append(events, e.Path+" "+e.Body) }})

@@ -153,11 +153,11 @@ func (s *Server) Close() error {
 	return errors.Join(errs...)
 }
 
-// advanceClusterLoop calls [fakes.Cluster.RunDueTimers] periodically, so that machines boot and go
+// advanceClusterLoop runs the cluster's due timers periodically, so that machines boot and go
 // down without requests.
 func (s *Server) advanceClusterLoop() {
 	for clock.Sleep(s.base, timerInterval) == nil {
-		s.cfg.Cluster.RunDueTimers()
+		fakeaccess.ClusterOf(s.cfg.Cluster).RunDueTimers()
 	}
 }
 

@@ -52,17 +52,9 @@ func TestEvents(t *testing.T) {
 		require.Equal(t, "ncn-w001", e.Node)
 		require.NotEmpty(t, e.Remote)
 	}
-	require.Equal(
-		t,
-		[]wirelog.SSHEventType{
-			wirelog.SSHConnected,
-			wirelog.SSHAuth,
-			wirelog.SSHExec,
-			wirelog.SSHExit,
-			wirelog.SSHClosed,
-		},
-		types,
-	)
+	require.Equal(t, []wirelog.SSHEventType{
+		wirelog.SSHConnected, wirelog.SSHAuth, wirelog.SSHExec, wirelog.SSHExit, wirelog.SSHClosed,
+	}, types)
 	require.Equal(t, ssh.FingerprintSHA256(newTestSigner(t, "us").PublicKey()), events[1].Key)
 	require.True(t, events[1].Accepted)
 	require.Equal(t, "root", events[1].User)

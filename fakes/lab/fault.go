@@ -45,6 +45,8 @@ const (
 	faultCrash faultKind = "crash" // the node loses power after the call takes effect
 )
 
+var faultKinds = []faultKind{faultFail, faultSlow, faultHang, faultLose, faultIgnore, faultLate, faultStale, faultCrash}
+
 // networkOps lists the operations that programs call over the network. Backups and known_hosts are
 // not among them, because they are files in the lab.
 var networkOps = []fakes.Op{
@@ -127,7 +129,7 @@ func (l *Lab) validateFault(f fault) error {
 		return invalid("name is only valid for the operations %q", namedOps)
 	case f.Count < 0 || f.After < 0:
 		return invalid("count and after cannot be negative")
-	case !slices.Contains([]faultKind{faultFail, faultSlow, faultHang, faultLose, faultIgnore, faultLate, faultStale, faultCrash}, f.Kind):
+	case !slices.Contains(faultKinds, f.Kind):
 		return invalid("unknown fault kind %q: must be fail, slow, hang, lose, ignore, late, stale or crash", f.Kind)
 	case needsDuration != (f.Duration > 0):
 		return invalid("slow and late need a duration such as \"30s\", and other kinds take none")

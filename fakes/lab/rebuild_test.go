@@ -203,11 +203,9 @@ func (w wireLog) checkServices(t *testing.T) {
 	}
 	first := w.findEvent(t, 0, cfs)
 	cordon := w.findEvent(t, first, func(e labtest.Event) bool { return e.What == "patch nodes" })
-	booted := w.findEvent(
-		t,
-		cordon,
-		func(e labtest.Event) bool { return e.What == lab.Booted && e.Node == w.node.Name },
-	)
+	booted := w.findEvent(t, cordon, func(e labtest.Event) bool {
+		return e.What == lab.Booted && e.Node == w.node.Name
+	})
 	w.findEvent(t, booted, cfs)
 
 	deployed := w.findEvent(t, booted, func(e labtest.Event) bool {
@@ -296,21 +294,17 @@ func (w wireLog) checkPower(t *testing.T) {
 // (IPMI v2.0, table 28-14, parameter 5).
 func (w wireLog) checkBootDevice(t *testing.T) {
 	const validEFI, pxe = 0xa0, 0x04
-	wrote := w.findEvent(
-		t,
-		0,
-		func(e labtest.Event) bool { return e.What == "boot option written" && e.IPMI.Param == 5 },
-	)
+	wrote := w.findEvent(t, 0, func(e labtest.Event) bool {
+		return e.What == "boot option written" && e.IPMI.Param == 5
+	})
 	data, err := hex.DecodeString(w.events[wrote].IPMI.Data)
 	require.NoError(t, err)
 	require.Len(t, data, 5)
 	require.Equal(t, []byte{validEFI, pxe}, data[:2])
 
-	read := w.findEvent(
-		t,
-		wrote,
-		func(e labtest.Event) bool { return e.What == "boot option read" && e.IPMI.Param == 5 },
-	)
+	read := w.findEvent(t, wrote, func(e labtest.Event) bool {
+		return e.What == "boot option read" && e.IPMI.Param == 5
+	})
 	require.Equal(t, w.events[wrote].IPMI.Data, w.events[read].IPMI.Data)
 	w.findEvent(t, read, matchChassisCommand("off"))
 }

@@ -118,7 +118,9 @@ func (r *eventRecorder) recordMachineChanges() {
 		r.seen[m.Name()] = current
 
 		detail := &MachineDetail{Generation: current.generation, BootID: current.boot, Image: readBootedImage(m)}
-		record := func(what string) { r.writeEvent(wireEvent{Source: World, Node: m.Name(), What: what, Machine: detail}) }
+		record := func(what string) {
+			r.writeEvent(wireEvent{Source: World, Node: m.Name(), What: what, Machine: detail})
+		}
 		hasRebooted := current.boot != previous.boot
 		wentDown := !current.up || hasRebooted
 		if previous.up && wentDown {

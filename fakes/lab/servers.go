@@ -17,6 +17,7 @@ import (
 	"github.com/ncnkit/lifecycle/fakes/fakeetcd"
 	"github.com/ncnkit/lifecycle/fakes/fakehttp"
 	"github.com/ncnkit/lifecycle/fakes/fakessh"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
 	"github.com/ncnkit/lifecycle/internal/fakemodel/redfishserver"
 	"github.com/ncnkit/lifecycle/internal/fakemodel/simenv"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -104,7 +105,8 @@ func (l *Lab) serveBMC(access *accessInfo, n lifecycle.Node) error {
 	cred := credential{Username: "lab-" + randomHex(4), Password: randomHex(10)}
 	bmc := power.BMC{Name: n.BMC}
 	password := lifecycle.NewSecret(cred.Password)
-	l.cluster.SetBMCCredential(n.Name, lifecycle.Credential{Username: cred.Username, Password: password}) // Vault, SCSD
+	inVault := lifecycle.Credential{Username: cred.Username, Password: password} // and in SCSD
+	fakeaccess.ClusterOf(l.cluster).SetBMCCredential(n.Name, inVault)
 
 	ipmi, err := fakebmc.Serve(fakebmc.Config{
 		Addr: loopback, BMC: bmc, Backend: l.cluster.Power(), Username: cred.Username, Password: password,

@@ -8,7 +8,6 @@
 package memcompute
 
 import (
-	"context"
 	"time"
 
 	"github.com/ncnkit/lifecycle/power"
@@ -59,9 +58,6 @@ type Admin interface {
 	// StallBOS stops the BOS operators for a time: new sessions stay pending.
 	StallBOS(d time.Duration)
 
-	// BootSessionCount returns the number of sessions in BOS.
-	BootSessionCount() (count int)
-
 	// KilledJobs returns the IDs of the jobs that a reboot has killed.
 	KilledJobs() (jobs []string)
 
@@ -98,24 +94,10 @@ type Admin interface {
 	// SlurmState returns the node's state and reason in `scontrol show node`.
 	SlurmState(xname string) (state, reason string)
 
-	// KillAndRestartSlurmctld kills slurmctld, which restarts after the duration away. Drains of
-	// the last 5 seconds are lost, and nodes are unknown until they register again. Jobs continue.
-	KillAndRestartSlurmctld(away time.Duration)
-
-	// ConfigureSlurm replaces the Slurm settings.
-	ConfigureSlurm(cfg SlurmConfig)
-
 	// Suspend turns a node off as Slurm's power saving does after SuspendTime, even if the node is
 	// drained, or is being booted by others. Like Slurm, Suspend skips a node that has a job, or
 	// that Slurm is booting (_do_power_work in src/slurmctld/power_save.c). No job wakes the node.
 	Suspend(xname string)
-
-	// ScontrolReboot simulates `scontrol reboot NODE` for an idle node, and has the type of
-	// direct.Config.Command. The image is ignored. Without a RebootProgram the command fails. Slurm
-	// skips a sleeping node without an error (_slurm_rpc_reboot_nodes in src/slurmctld/proc_req.c),
-	// and clears the drain of a node that has not returned by ResumeTimeout (check_reboot_nodes in
-	// node_mgr.c).
-	ScontrolReboot(ctx context.Context, xname, image string) error
 }
 
 // Faults for [Admin.SetBootFault].
@@ -126,14 +108,3 @@ const (
 	LowMemory      = "has low memory"     // the node registers with Slurm as INVALID_REG
 	IgnoresReboot  = "ignores the reboot" // BOS reports success, but the node did not reboot
 )
-
-// SlurmConfig holds Slurm settings. The zero SlurmConfig has Slurm's defaults, and a user who is
-// its administrator.
-type SlurmConfig struct {
-	HasRebootProgram bool
-	ResumeTimeout    time.Duration // default: 60 s
-	IsUnprivileged   bool          // the user of scontrol may not change nodes
-	// ReplacesReason makes an invalid registration replace the reason of a drained node, as Slurm
-	// 24.11 does. Slurm 22.05 only logs the cause (validate_node_specs in node_mgr.c).
-	ReplacesReason bool
-}

@@ -106,13 +106,6 @@ type Admin interface {
 	// doubles from 10 s to 5 minutes. A lifetime of 0 ends the crash loop.
 	SetCrashLoop(p kube.PodRef, lifetime time.Duration)
 
-	// CompactWatchHistory ends all watches, and drops all resource versions so far, like an etcd
-	// compaction.
-	CompactWatchHistory()
-
-	// EndWatches ends all watches, like an API server restart. No versions are lost.
-	EndWatches()
-
 	// StopAPIServer makes the API server unreachable for a time, and ends all watches with an
 	// error.
 	StopAPIServer(long time.Duration)

@@ -19,6 +19,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/fakekube"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
 	"github.com/ncnkit/lifecycle/internal/kubelease"
 	"github.com/ncnkit/lifecycle/internal/workload"
 	"github.com/ncnkit/lifecycle/job"
@@ -32,7 +33,10 @@ func runConformanceSuite(t *testing.T, cluster *fakes.Cluster, api kube.API, obj
 	t.Helper()
 	kubernetes := cluster.Kubernetes()
 	kubetest.Run(t, kubetest.Harness{
-		API: api, Node: "ncn-w001", Object: object, Compact: kubernetes.CompactWatchHistory,
+		API:       api,
+		Node:      "ncn-w001",
+		Object:    object,
+		Compact:   fakeaccess.ClusterOf(cluster).KubeAdmin().CompactWatchHistory,
 		AddPod:    func(_ context.Context, p kube.Pod) error { kubernetes.AddPod(p); return nil },
 		AddBudget: func(_ context.Context, b kube.PodDisruptionBudget) error { kubernetes.AddBudget(b); return nil },
 	})

@@ -89,7 +89,7 @@ func (a *Admin) StallBOS(d time.Duration) {
 	a.withLockedCluster(func(c *Cluster) { c.bosStalledUntil = a.cluster.env.Now().Add(d) })
 }
 
-// BootSessionCount implements [memcompute.Admin].
+// BootSessionCount returns the number of sessions in BOS.
 func (a *Admin) BootSessionCount() (count int) {
 	a.withLockedCluster(func(c *Cluster) { count = len(c.sessions) })
 	return count
@@ -146,7 +146,8 @@ func (a *Admin) SlurmState(xname string) (state, reason string) {
 	return state, reason
 }
 
-// KillAndRestartSlurmctld implements [memcompute.Admin].
+// KillAndRestartSlurmctld kills slurmctld, which restarts after the duration away. Drains of
+// the last 5 seconds are lost, and nodes are unknown until they register again. Jobs continue.
 func (a *Admin) KillAndRestartSlurmctld(away time.Duration) {
 	a.withLockedCluster(func(c *Cluster) {
 		now := a.cluster.env.Now()

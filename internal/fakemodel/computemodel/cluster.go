@@ -70,7 +70,7 @@ type Cluster struct {
 	unavailable    int           // nodes that are out of service for an upgrade
 	maxUnavailable int           // maximum of unavailable
 	slurmDownUntil time.Time     // slurmctld is unreachable until this time
-	slurmConfig    memcompute.SlurmConfig
+	slurmConfig    SlurmConfig
 }
 
 // computeNode is a diskless node.

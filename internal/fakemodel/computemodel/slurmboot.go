@@ -14,8 +14,19 @@ func (c *Cluster) resumeTimeout() time.Duration {
 	return cmp.Or(c.slurmConfig.ResumeTimeout, time.Minute)
 }
 
-// ConfigureSlurm implements [memcompute.Admin].
-func (a *Admin) ConfigureSlurm(cfg memcompute.SlurmConfig) {
+// SlurmConfig holds Slurm settings. The zero SlurmConfig has Slurm's defaults, and a user who is
+// its administrator.
+type SlurmConfig struct {
+	HasRebootProgram bool
+	ResumeTimeout    time.Duration // default: 60 s
+	IsUnprivileged   bool          // the user of scontrol may not change nodes
+	// ReplacesReason makes an invalid registration replace the reason of a drained node, as Slurm
+	// 24.11 does. Slurm 22.05 only logs the cause (validate_node_specs in node_mgr.c).
+	ReplacesReason bool
+}
+
+// ConfigureSlurm replaces the Slurm settings.
+func (a *Admin) ConfigureSlurm(cfg SlurmConfig) {
 	a.withLockedCluster(func(c *Cluster) { c.slurmConfig = cfg })
 }
 
@@ -67,7 +78,11 @@ func (n *computeNode) powerUpBySlurm() {
 	})
 }
 
-// ScontrolReboot implements [memcompute.Admin].
+// ScontrolReboot simulates `scontrol reboot NODE` for an idle node, and has the type of
+// direct.Config.Command. The image is ignored. Without a RebootProgram the command fails. Slurm
+// skips a sleeping node without an error (_slurm_rpc_reboot_nodes in src/slurmctld/proc_req.c),
+// and clears the drain of a node that has not returned by ResumeTimeout (check_reboot_nodes in
+// node_mgr.c).
 func (a *Admin) ScontrolReboot(ctx context.Context, xname, _ string) error {
 	return slurmClient{a.cluster}.forEachNode(ctx, OpSlurmUpdate, []string{xname}, func(n *computeNode) string {
 		s := &n.slurm

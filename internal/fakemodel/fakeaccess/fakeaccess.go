@@ -44,11 +44,14 @@ type Cluster interface {
 	ListCPSWorkers(ctx context.Context, nodes ...string) ([]csm.Projector, error)
 	LoadBSS(r io.Reader) error
 	MachineAtAddress(name string) *fakes.Machine
+	RunDueTimers()
+	SetBMCCredential(node string, cred lifecycle.Credential)
 	SLSHardwareOf(n lifecycle.Node) membss.SLSHardware
 
 	// For tests:
 
 	CephServices() []string
+	ComputeAdmin() *computemodel.Admin
 	CorruptObjects(part string)
 	DisableBMCReservations(name string)
 	EnableBMCReservations(name string)
@@ -57,6 +60,7 @@ type Cluster interface {
 	ISCSIClient(xname string) simenv.ISCSIClient
 	JoinTokens() (nodes []string)
 	LoadHSM(r io.Reader) error
+	KubeAdmin() kubemodel.Admin
 	LockRPMDatabase(node string, d time.Duration)
 	ReleaseBMCReservation(name string)
 	RemoveCPS()

@@ -226,7 +226,8 @@ func (a Admin) SetPodStopTime(p kube.PodRef, d time.Duration) {
 	a.withPod(p, func(_ *Cluster, it *item) { it.stopTime = d })
 }
 
-// CompactWatchHistory implements [memkube.Admin].
+// CompactWatchHistory ends all watches, and drops all resource versions so far, like an etcd
+// compaction.
 func (a Admin) CompactWatchHistory() {
 	a.withLockedCluster(func(c *Cluster) {
 		c.version++
@@ -236,7 +237,7 @@ func (a Admin) CompactWatchHistory() {
 	})
 }
 
-// EndWatches implements [memkube.Admin].
+// EndWatches ends all watches, like an API server restart. No versions are lost.
 func (a Admin) EndWatches() {
 	a.withLockedCluster((*Cluster).endWatches)
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/power"
@@ -38,7 +39,7 @@ func InstallByHand(t *testing.T, cluster *fakes.Cluster, node string) {
 	fromNetwork := power.Boot{Device: power.PXE, EFI: true}
 	require.NoError(t, power.SetBoot(ctx, cluster.Power(), BMCOfNode(cluster, node), fromNetwork))
 	TurnOn(t, cluster, node)
-	cluster.RunDueTimers()
+	fakeaccess.ClusterOf(cluster).RunDueTimers()
 
 	require.NoError(t, bss.DisarmDiskWipe(ctx, cluster.BSS(), machine.XName()))
 	require.NoError(t, cluster.Exec().SetHostKeys(ctx, lifecycle.Node{Name: node}, []string{machine.PublicHostKey()}))

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
 )
 
 // simulator is one simulated run.
@@ -108,7 +109,7 @@ func (s *simulator) run(ctx context.Context) {
 	s.killAllProcesses()
 
 	time.Sleep(time.Hour) // for delayed effects
-	s.cluster.RunDueTimers()
+	fakeaccess.ClusterOf(s.cluster).RunDueTimers()
 	s.elapsed = time.Since(s.startTime)
 	s.checkFinalState()
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/blockdev"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/power"
 )
@@ -35,7 +36,7 @@ func (s *simulator) injectAdminAction(k Kind, f *Fault, host string) {
 	case AdminDisk:
 		AddDisk(m, "")
 	case AdminMount:
-		s.cluster.RunDueTimers()
+		fakeaccess.ClusterOf(s.cluster).RunDueTimers()
 		detail = mountLastDisk(m)
 	case AdminParam:
 		s.setRandomCrashkernelParam(m, f)
@@ -59,7 +60,7 @@ func (s *simulator) injectAdminAction(k Kind, f *Fault, host string) {
 		s.cluster.Kubernetes().StopAPIServer(d)
 		s.extendFaultPeriod(d)
 	case KubeCompact:
-		s.cluster.Kubernetes().CompactWatchHistory()
+		fakeaccess.ClusterOf(s.cluster).KubeAdmin().CompactWatchHistory()
 	}
 
 	if f.Kind == k {

@@ -14,6 +14,7 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/blockdev"
 	"github.com/ncnkit/lifecycle/internal/disruption"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/power"
 )
@@ -32,7 +33,7 @@ func (m *nodeModel) actManually(what string, effect diskEffect, do func()) {
 	wasUp := m.machine.IsUp()
 	do()
 	time.Sleep(time.Minute) // let the action take effect
-	m.cluster.RunDueTimers()
+	fakeaccess.ClusterOf(m.cluster).RunDueTimers()
 
 	if !wasUp && m.isInCluster() {
 		m.returns++
@@ -119,7 +120,7 @@ func (m *nodeModel) pressPower(actions ...power.Action) {
 	for _, a := range actions {
 		require.NoError(m.t, m.cluster.Power().Do(fakes.AllowUnsafe(m.ctx), m.bmc(), a))
 		time.Sleep(10 * time.Minute) // let the machine stop or boot
-		m.cluster.RunDueTimers()
+		fakeaccess.ClusterOf(m.cluster).RunDueTimers()
 	}
 }
 

@@ -32,6 +32,7 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/fakekube"
 	"github.com/ncnkit/lifecycle/fakes/memkube"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/fakeaccess"
 	"github.com/ncnkit/lifecycle/kube"
 )
 
@@ -404,7 +405,7 @@ func TestWatch(t *testing.T) {
 func TestWatchGone(t *testing.T) {
 	cluster := newTestCluster(t)
 	clients, _, _ := startTestServer(t, fakekube.Config{Cluster: cluster})
-	cluster.Kubernetes().CompactWatchHistory()
+	fakeaccess.ClusterOf(cluster).KubeAdmin().CompactWatchHistory()
 
 	watching, err := clients.CoreV1().Pods("").Watch(contextWithTimeout(t), metav1.ListOptions{ResourceVersion: "1"})
 	require.NoError(t, err)
