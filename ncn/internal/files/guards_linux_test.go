@@ -25,8 +25,9 @@ var systemShell = toolbox{name: "sh", shell: []string{"/bin/sh"}}
 func TestAttributeCountsAsSavedOnlyIfTheBackupHasIt(t *testing.T) {
 	listed := backup.Manifest{Version: 2, Entries: []backup.Entry{{Path: "f", Attributes: "user.k=abc"}}}
 	sealed := func(version int) backup.Manifest {
-		return backup.Manifest{Version: version, Sealed: &backup.Sealing{}}
+		return backup.Manifest{Version: version, Sealed: &backup.Sealing{}, Bytes: 2048}
 	}
+	empty := backup.Manifest{Version: 2, Sealed: &backup.Sealing{}, Bytes: 1024} // only the end marker
 	tests := map[string]struct {
 		manifest  backup.Manifest
 		attribute attribute
@@ -38,6 +39,7 @@ func TestAttributeCountsAsSavedOnlyIfTheBackupHasIt(t *testing.T) {
 		"volatile file, unsupported":    {listed, attribute{"busy/f", "trusted.k", 3}, false},
 		"encrypted":                     {sealed(2), attribute{"f", "user.k", 3}, true},
 		"encrypted, unsupported":        {sealed(2), attribute{"f", "trusted.k", 3}, false},
+		"encrypted and empty":           {empty, attribute{"f", "user.k", 3}, false},
 		"encrypted in the first format": {sealed(1), attribute{"f", "user.k", 3}, false},
 	}
 	for name, tt := range tests {

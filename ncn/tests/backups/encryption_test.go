@@ -190,3 +190,23 @@ func TestEncryptedBackupWithoutCephFilesIsNotOffered(t *testing.T) {
 		require.ErrorIs(t, n.RequireRefused(ncn.Rebuild, ncn.FromBackup(partial)), lifecycle.Precondition)
 	})
 }
+
+// A node without /root/.ssh has an empty backup. Its manifest lists no files even after decryption,
+// which must not be taken for a backup whose files are unknown.
+func TestFileThatIsCreatedAfterAnEmptyEncryptedBackupKeepsTheNodeIntact(t *testing.T) {
+	rig.RunOnKubeadmNode(t, "worker2", rig.WithBMC, func(t *testing.T, n *rig.KubeadmNode) {
+		n.Site.Backups = withNewKey(t, n.Site.Backups)
+		for _, name := range []string{rig.CustomFile, "/root/.ssh/id_rsa", "/root/.ssh/authorized_keys", "/root/.ssh"} {
+			require.NoError(t, n.Machine.Remove(name))
+		}
+		n.AfterStep("backup", func(lifecycle.Event) { n.WriteFile(rig.CustomFile, "new") })
+
+		err := n.Rebuild()
+
+		require.ErrorContains(t, err, rig.CustomFile+" has changed since the backup")
+		require.Equal(t, rig.NeverReinstalled, n.Machine.Generation())
+
+		require.NoError(t, n.Rebuild())
+		require.Equal(t, "new", string(rig.ReadFile(t, n.Cluster, n.Node, rig.CustomFile)))
+	})
+}
