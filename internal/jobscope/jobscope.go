@@ -42,11 +42,10 @@ func scopeOf(ctx context.Context) scope {
 	return s
 }
 
-// New returns a context for a job that has no values yet.
+// New returns a context for a job that has no values yet. The job is no preview, even if a check
+// starts it from one.
 func New(ctx context.Context) context.Context {
-	s := scopeOf(ctx)
-	s.job = new(Cache)
-	return context.WithValue(ctx, scopeKey{}, s)
+	return context.WithValue(ctx, scopeKey{}, scope{job: new(Cache), run: scopeOf(ctx).run})
 }
 
 // NewPreview is like [New], for building plans that will never run.

@@ -17,6 +17,10 @@ func TestOnlyAPreviewSharesResultsAndNeverErrors(t *testing.T) {
 	}{
 		"a job reads each time":             {newScope: jobscope.New, wantReads: 3},
 		"a preview reads until it succeeds": {newScope: jobscope.NewPreview, wantReads: 2},
+		"a job that a check starts in a preview reads each time": {
+			newScope:  func(ctx context.Context) context.Context { return jobscope.New(jobscope.NewPreview(ctx)) },
+			wantReads: 3,
+		},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
