@@ -9,7 +9,7 @@ import (
 // SharedReads returns an option for one report on many nodes. The calls that get the same value
 // read cluster-wide lists only once, as in a dry run. The lists are never refreshed, so only
 // [CheckSafeToDisrupt], [CheckBootable], [CheckPrerequisites], [CheckHealthy] and [PredictDrain]
-// take it. For an operation, it is Invalid.
+// take it. Operations reject it as Invalid.
 func SharedReads() Option { return new(sharedReads) }
 
 type sharedReads struct{ bySite jobscope.Cache }

@@ -1,15 +1,20 @@
 package ncn
 
 import (
+	"cmp"
 	"context"
 	"errors"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/internal/disruption"
+	"github.com/ncnkit/lifecycle/internal/jobscope"
 	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/ncn/internal/hostservice"
+	"github.com/ncnkit/lifecycle/ncn/internal/unsaved"
 )
 
-// This file has all exported methods of Site. Each binds the site, which then does the work.
+// This file has all exported methods of Site. Each starts by binding the site.
 
 // Host returns the named node without doing I/O. Operations reject an unknown name.
 func (s *Site) Host(name string) Host { return Host{Name: name, site: s} }
@@ -47,7 +52,14 @@ func (s *Site) SelectHosts(ctx context.Context, selector string) ([]string, erro
 // HostKeys are malformed, or if it has both Kube and LockFile. It does no I/O. Operations validate
 // the settings that they use, so calling it is optional.
 func (s *Site) Check() error {
-	return s.bind().checkSettings()
+	bound := s.bind()
+	for _, role := range allRoles() {
+		if err := checkBackupPaths(bound.BackupPaths[role]); err != nil {
+			return err
+		}
+	}
+	return cmp.Or(bound.checkEntries(), bound.HostKeys.validate(), unsaved.CheckPatterns(bound.DisposablePaths),
+		hostservice.CheckDeclared(bound.BackupServices), bound.checkHasOneLockTable(), bound.checkGroups())
 }
 
 // CheckDistinctHosts returns nil unless two standalone hosts report the same boot ID and hostname,
@@ -55,7 +67,26 @@ func (s *Site) Check() error {
 //
 // Errors: Precondition, Invalid, and the inventory's errors.
 func (s *Site) CheckDistinctHosts(ctx context.Context) error {
-	return s.bind().checkDistinctHosts(ctx)
+	bound := s.bind()
+	if err := bound.requireTransports(viaInventory, viaExec); err != nil {
+		return lifecycle.Wrap(err, "")
+	}
+	nodes, err := bound.Inventory.Nodes(ctx)
+	if err != nil {
+		return lifecycle.Wrap(err, "")
+	}
+
+	ctx = jobscope.New(ctx)
+	return cmp.Or(mapParallel(nodes, func(node lifecycle.Node) error {
+		if node.Role != lifecycle.Standalone {
+			return nil
+		}
+		return lifecycle.Wrap(callWithTimeout(ctx, func(ctx context.Context) error {
+			m := bound.newMachine(node)
+			id, _ := m.Inspect(ctx) // CheckLogin reports the error.
+			return m.CheckHasNoOtherName(ctx, id)
+		}), node.Name)
+	})...)
 }
 
 // CheckNotLocal returns a Precondition error with a [SelfTargetError] if the operation would turn
@@ -133,7 +164,21 @@ func (s *Site) MaintenanceLocks(ctx context.Context) ([]MaintenanceLock, error) 
 //
 // Errors: Denied, and those of [Site.MaintenanceLocks].
 func (s *Site) CheckLockPermissions(ctx context.Context) error {
-	return s.bind().checkLockPermissions(ctx)
+	bound := s.bind()
+	if err := bound.requireLocks(); err != nil {
+		return lifecycle.Wrap(err, "")
+	}
+	if bound.LockFile != "" {
+		return lifecycle.Wrap(disruption.File(bound.LockFile).CheckPermissions(), "")
+	}
+
+	if err := disruption.CheckPermissions(ctx, bound.Kube); err != nil {
+		return lifecycle.Wrap(err, "")
+	}
+	if bound.Installer == nil {
+		return nil
+	}
+	return lifecycle.Wrap(disruption.CheckMayCreateNodes(ctx, bound.Kube), "")
 }
 
 // AwaitPreview is [job.Service.Preview] for a request that an operator is about to confirm. If the
