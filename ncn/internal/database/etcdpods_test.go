@@ -104,7 +104,4 @@ func TestEtcdPodsErrors(t *testing.T) {
 	s.readErr = lifecycle.Denied.Errorf("no")
 	_, _, err = database.CheckEtcdPods(t.Context(), s)
 	require.ErrorIs(t, err, lifecycle.Denied)
-
-	_, _, err = database.CheckEtcdPods(t.Context(), nil)
-	require.ErrorIs(t, err, lifecycle.Invalid)
 }

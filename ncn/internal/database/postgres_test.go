@@ -273,9 +273,6 @@ func TestPostgresErrors(t *testing.T) {
 	s.readErr = lifecycle.Denied.Errorf("no")
 	_, _, err = database.CheckPostgres(t.Context(), s)
 	require.ErrorIs(t, err, lifecycle.Denied)
-
-	_, _, err = database.CheckPostgres(t.Context(), nil)
-	require.ErrorIs(t, err, lifecycle.Invalid)
 }
 
 func FuzzPublishedMember(f *testing.F) {

@@ -27,12 +27,9 @@ import (
 // The key is the Endpoints or ConfigMap <cluster>-failover. The caller needs RBAC permissions to
 // get, create and delete those resources in the cluster's namespace.
 //
-// The default timeout is 15 minutes; see [WithTimeout]. The function returns Invalid for a nil api
-// or an invalid node name, Timeout with the clusters and their reasons, or an error from api.
+// The default timeout is 15 minutes; see [WithTimeout]. The function returns Invalid for an
+// invalid node name, Timeout with the clusters and their reasons, or an error from api.
 func MovePostgresLeaders(ctx context.Context, api kube.API, node string, opts ...Option) error {
-	if err := checkKubeAPINotNil(api); err != nil {
-		return err
-	}
 	if err := lifecycle.CheckName(node); err != nil {
 		return err
 	}
