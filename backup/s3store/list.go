@@ -3,7 +3,6 @@ package s3store
 import (
 	"cmp"
 	"context"
-	"net/url"
 	"slices"
 	"strings"
 
@@ -51,7 +50,7 @@ func (s *Store) listObjects(ctx context.Context, prefix string) ([]backup.Object
 		}
 
 		for _, o := range page.Contents {
-			key, ok := s.stripKeyPrefix(decodeListedKey(o.Key, page.EncodingType))
+			key, ok := s.stripKeyPrefix(s3client.DecodeListedKey(o.Key, page.EncodingType))
 			if ok && strings.HasPrefix(key, prefix) {
 				objects = append(objects, backup.Object{
 					InBucket: true,
@@ -82,17 +81,4 @@ func isValidKeyPrefix(prefix string) bool {
 
 func newEndlessListingError() error {
 	return lifecycle.Unavailable.Errorf("the store's listing does not end: check the store")
-}
-
-// decodeListedKey returns a key of a listing as it is in the bucket.
-func decodeListedKey(key *string, encoding types.EncodingType) string {
-	text := aws.ToString(key)
-	if encoding != types.EncodingTypeUrl {
-		return text
-	}
-	plain, err := url.QueryUnescape(text)
-	if err != nil {
-		return ""
-	}
-	return plain
 }

@@ -77,7 +77,7 @@ func (s *Store) listMultipartUploads(ctx context.Context) ([]types.MultipartUplo
 			now = at
 		}
 		for _, u := range page.Uploads {
-			fullKey := decodeListedKey(u.Key, page.EncodingType)
+			fullKey := s3client.DecodeListedKey(u.Key, page.EncodingType)
 			if _, ok := s.stripKeyPrefix(fullKey); ok && strings.HasPrefix(fullKey, prefix) {
 				u.Key = &fullKey
 				all = append(all, u)
@@ -87,7 +87,7 @@ func (s *Store) listMultipartUploads(ctx context.Context) ([]types.MultipartUplo
 		if !aws.ToBool(page.IsTruncated) {
 			return all, now, nil
 		}
-		key, id := decodeListedKey(page.NextKeyMarker, page.EncodingType), page.NextUploadIdMarker
+		key, id := s3client.DecodeListedKey(page.NextKeyMarker, page.EncodingType), page.NextUploadIdMarker
 		if key == aws.ToString(in.KeyMarker) && aws.ToString(id) == aws.ToString(in.UploadIdMarker) {
 			return nil, now, newEndlessListingError()
 		}

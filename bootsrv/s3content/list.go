@@ -2,7 +2,6 @@ package s3content
 
 import (
 	"context"
-	"net/url"
 	"slices"
 	"strings"
 
@@ -11,6 +10,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/s3client"
 )
 
 const maxListedFiles = 100_000 // files in a directory
@@ -61,7 +61,7 @@ func (c *content) listObjects(ctx context.Context, dir string, _ []string) ([]st
 		}
 
 		for _, o := range page.Contents {
-			name, ok := strings.CutPrefix(unescapeListedKey(o.Key, page.EncodingType), prefix)
+			name, ok := strings.CutPrefix(s3client.DecodeListedKey(o.Key, page.EncodingType), prefix)
 			if ok && isServableName(name) && !strings.Contains(name, "/") {
 				names = append(names, name)
 			}
@@ -80,17 +80,4 @@ func (c *content) listObjects(ctx context.Context, dir string, _ []string) ([]st
 	}
 	return nil, lifecycle.Unavailable.Errorf("%s has more than %d files: move unused files elsewhere", dir,
 		maxListedFiles)
-}
-
-// unescapeListedKey returns the original key for a key in a listing, or "" if it is malformed.
-func unescapeListedKey(key *string, encoding types.EncodingType) string {
-	text := aws.ToString(key)
-	if encoding != types.EncodingTypeUrl {
-		return text
-	}
-	plain, err := url.QueryUnescape(text)
-	if err != nil {
-		return ""
-	}
-	return plain
 }

@@ -38,11 +38,13 @@ func (f recoveryFlags) isEmpty() bool {
 func (f recoveryFlags) toConsent(
 	ctx context.Context, s *ncn.Site, hosts []string, waive map[string]string,
 ) (map[string]ncn.Consent, error) {
-	if err := assignBareBackup(f.From, hosts); err != nil {
-		return nil, err
+	if !assignToOnlyNode(f.From, hosts) {
+		return nil, lifecycle.Invalid.Errorf(
+			"--from %s does not say which node gets the files; specify NODE=BACKUP", f.From[""])
 	}
-	if err := assignBareDisks(f.Disk, hosts); err != nil {
-		return nil, err
+	if !assignToOnlyNode(f.Disk, hosts) {
+		return nil, lifecycle.Invalid.Errorf(
+			"--disk %s does not say which node has the disk; specify NODE=ID", f.Disk[""][0])
 	}
 
 	all := map[string]ncn.Consent{}
@@ -192,7 +194,7 @@ func (f *nodesFlag) Decode(ctx *kong.DecodeContext) error {
 }
 
 // backupsFlag is the value of --from, by node. A bare BACKUP has the key "" until the command's
-// nodes are known: see assignBareBackup.
+// nodes are known: see assignToOnlyNode.
 type backupsFlag map[string]string
 
 // Decode adds the choice of one flag. Package kong calls it.
@@ -220,22 +222,8 @@ func (f *backupsFlag) Decode(ctx *kong.DecodeContext) error {
 	return nil
 }
 
-// assignBareBackup assigns a --from without a node to the command's only node.
-func assignBareBackup(choices map[string]string, hosts []string) error {
-	choice, isBare := choices[""]
-	if !isBare {
-		return nil
-	}
-	if len(hosts) != 1 || len(choices) != 1 {
-		return lifecycle.Invalid.Errorf("--from %s does not say which node gets the files; specify NODE=BACKUP", choice)
-	}
-	delete(choices, "")
-	choices[hosts[0]] = choice
-	return nil
-}
-
 // disksFlag is the value of --disk, by node. A bare ID has the key "" until the command's nodes are
-// known: see assignBareDisks.
+// known: see assignToOnlyNode.
 type disksFlag map[string][]string
 
 // Decode adds the disk of one flag. Package kong calls it.
@@ -260,16 +248,17 @@ func (f *disksFlag) Decode(ctx *kong.DecodeContext) error {
 	return nil
 }
 
-// assignBareDisks assigns each --disk without a node to the command's only node.
-func assignBareDisks(disks map[string][]string, hosts []string) error {
-	ids, isBare := disks[""]
+// assignToOnlyNode assigns the value of a flag without a node to the command's only node. It
+// returns false if it is unclear which node is meant.
+func assignToOnlyNode[T any](byNode map[string]T, hosts []string) bool {
+	value, isBare := byNode[""]
 	if !isBare {
-		return nil
+		return true
 	}
-	if len(hosts) != 1 || len(disks) != 1 {
-		return lifecycle.Invalid.Errorf("--disk %s does not say which node has the disk; specify NODE=ID", ids[0])
+	if len(hosts) != 1 || len(byNode) != 1 {
+		return false
 	}
-	delete(disks, "")
-	disks[hosts[0]] = ids
-	return nil
+	delete(byNode, "")
+	byNode[hosts[0]] = value
+	return true
 }
