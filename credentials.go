@@ -207,10 +207,9 @@ func (c *credentialsFile) checkPermissions(info fs.FileInfo) error {
 
 // classifyFileError adds an error kind to a file system error.
 func classifyFileError(err error) error {
-	var known *Error
 	kind := Unavailable
 	switch {
-	case errors.As(err, &known):
+	case errors.As(err, new(*Error)):
 		return err
 	case errors.Is(err, fs.ErrNotExist):
 		kind = NotFound

@@ -155,12 +155,10 @@ func KindOf(err error) Kind {
 		return ""
 	}
 
-	var e *Error
-	if errors.As(err, &e) && e.Kind != "" {
+	if e, ok := errors.AsType[*Error](err); ok && e.Kind != "" {
 		return e.Kind
 	}
-	var k Kind
-	if errors.As(err, &k) {
+	if k, ok := errors.AsType[Kind](err); ok {
 		return k
 	}
 

@@ -7,12 +7,12 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"uuid"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/clock"
 	"github.com/ncnkit/lifecycle/internal/guard"
 	"github.com/ncnkit/lifecycle/internal/printable"
-	"github.com/ncnkit/lifecycle/internal/randid"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
@@ -234,7 +234,7 @@ func withNodeList(err error, status job.Status) error {
 // nodes of a halted or deferred session. If the session is done, create a new one for them.
 func Kind(template Session) job.Kind {
 	return job.Define(job.Definition[Spec, Selection]{
-		NewID: randid.UUID,
+		NewID: func() string { return uuid.NewV4().String() },
 		Resolve: func(ctx context.Context, spec *Spec) (Selection, error) {
 			s := template
 			s.Spec = *spec

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -306,12 +307,8 @@ func (c *Cluster) Machines() []*Machine {
 }
 
 func (c *Cluster) sortedMachines() []*Machine {
-	all := make([]*Machine, 0, len(c.machines))
-	for _, m := range c.machines {
-		all = append(all, m)
-	}
-	slices.SortFunc(all, func(a, b *Machine) int { return strings.Compare(a.node.Name, b.node.Name) })
-	return all
+	byName := func(a, b *Machine) int { return strings.Compare(a.node.Name, b.node.Name) }
+	return slices.SortedFunc(maps.Values(c.machines), byName)
 }
 
 // Misroute redirects connections for the node called name to the machine of the node called at,

@@ -3,9 +3,9 @@ package maintenance
 import (
 	"context"
 	"slices"
+	"uuid"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/internal/randid"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -69,7 +69,7 @@ func Kind(c Config) job.Kind {
 		Advise:  c.advise,
 		Update:  c.updateSession,
 		CleanUp: c.removeOrphanedDownloads,
-		NewID:   randid.UUID,
+		NewID:   func() string { return uuid.NewV4().String() },
 
 		Image:           func(session Session) string { return nodes.Image(c.Workflows[session.Workflow]) },
 		Erases:          func(session Session) bool { return nodes.Erases(c.Workflows[session.Workflow]) },
@@ -158,7 +158,7 @@ func (c Config) previewSession(
 		return facts, prediction, err
 	}
 
-	site := c.siteForSession(randid.UUID(), *session) // the steps must not see other sessions' downloads
+	site := c.siteForSession(uuid.NewV4().String(), *session) // the steps must not see other sessions' downloads
 	facts.Facts, prediction, err = ncn.Definition(site).Preview(ctx, &facts.Spec, report)
 	prediction.Spec = *session
 	if details, ok := prediction.Details.(*ncn.PreviewDetails); ok {

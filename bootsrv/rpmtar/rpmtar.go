@@ -1,6 +1,9 @@
 package rpmtar
 
-import "github.com/ncnkit/lifecycle/bootsrv"
+import (
+	"cmp"
+	"github.com/ncnkit/lifecycle/bootsrv"
+)
 
 // Config sets the limits for a conversion. A zero field selects the default.
 type Config struct {
@@ -23,17 +26,10 @@ var _ bootsrv.Converter = (*converter)(nil)
 // Canceled and Timeout when ctx ends (checked at each read and write); otherwise the error of the
 // reader or the writer, with its kind.
 func New(cfg Config) bootsrv.Converter {
-	cfg.MaxHeaderBytes = positiveOrDefault(cfg.MaxHeaderBytes, 64<<20)
-	cfg.MaxEntries = positiveOrDefault(cfg.MaxEntries, 200_000)
-	cfg.MaxBytes = positiveOrDefault(cfg.MaxBytes, 8<<30)
-	cfg.MaxRatio = positiveOrDefault(cfg.MaxRatio, 250)
-	cfg.MaxNameBytes = positiveOrDefault(cfg.MaxNameBytes, 4096)
+	cfg.MaxHeaderBytes = cmp.Or(max(cfg.MaxHeaderBytes, 0), 64<<20)
+	cfg.MaxEntries = cmp.Or(max(cfg.MaxEntries, 0), 200_000)
+	cfg.MaxBytes = cmp.Or(max(cfg.MaxBytes, 0), 8<<30)
+	cfg.MaxRatio = cmp.Or(max(cfg.MaxRatio, 0), 250)
+	cfg.MaxNameBytes = cmp.Or(max(cfg.MaxNameBytes, 0), 4096)
 	return &converter{cfg}
-}
-
-func positiveOrDefault[T int | int64](value, fallback T) T {
-	if value <= 0 {
-		return fallback
-	}
-	return value
 }

@@ -25,7 +25,7 @@ var (
 // digits, so that a host name or a typing error does not match by chance.
 func MayBeAbbreviation(short string) bool { return abbreviation.MatchString(short) }
 
-// Abbreviates reports whether id has the form of [New] or [UUID], and short is a prefix of it or
+// Abbreviates reports whether id has the form of [New] or is a UUID, and short is a prefix of it or
 // its last part.
 func Abbreviates(short, id string) bool {
 	isPart := strings.HasPrefix(id, short) || strings.HasSuffix(id, "-"+short)

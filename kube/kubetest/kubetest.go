@@ -139,12 +139,11 @@ func (s *suite) createPod(name string, change ...func(*kube.Pod)) kube.Pod {
 		if got.Name == "" {
 			return false
 		}
-		return p.Phase != kube.Running || isReady(got)
+		isReady, _ := got.Ready()
+		return p.Phase != kube.Running || isReady
 	})
 	return got
 }
-
-func isReady(p kube.Pod) bool { ok, _ := p.Ready(); return ok }
 
 // createBudget adds a budget for the check's pods.
 func (s *suite) createBudget(name string, b kube.PodDisruptionBudget) {

@@ -215,10 +215,7 @@ func (l *hsmLocks) combineLocks(ctx context.Context, all []componentLock) (power
 
 // parseTimeOrZero returns the zero time if text is malformed, because the result is only displayed.
 func parseTimeOrZero(text string) time.Time {
-	t, err := time.Parse(time.RFC3339, text)
-	if err != nil {
-		return time.Time{}
-	}
+	t, _ := time.Parse(time.RFC3339, text)
 	return t
 }
 

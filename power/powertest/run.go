@@ -144,8 +144,7 @@ func (s suite) driveToState(want power.State) {
 // assertErrorKind fails the test unless err has one of the wanted kinds.
 func (s suite) assertErrorKind(what string, err error, want ...lifecycle.Kind) {
 	s.Helper()
-	var e *lifecycle.Error
-	if !errors.As(err, &e) && !errors.Is(err, context.Canceled) {
+	if !errors.As(err, new(*lifecycle.Error)) && !errors.Is(err, context.Canceled) {
 		s.Errorf("%s: %v (%T) is not a *lifecycle.Error", what, err, err)
 	}
 
