@@ -112,10 +112,8 @@ func errTransientNode() error {
 // hasBecomeTransient reports whether the inventory now marks a resumed run's node as Transient. It
 // ignores errors, because an inventory outage must not leave an erased node unfinished.
 func (p *planner) hasBecomeTransient(ctx context.Context) bool {
-	var node lifecycle.Node
-	err := callWithTimeout(ctx, func(ctx context.Context) (err error) {
-		node, err = p.site.findNode(ctx, p.facts.Node.Name)
-		return err
+	node, err := readWithTimeout(ctx, func(ctx context.Context) (lifecycle.Node, error) {
+		return p.site.findNode(ctx, p.facts.Node.Name)
 	})
 	return err == nil && node.Transient
 }

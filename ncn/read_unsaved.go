@@ -48,9 +48,8 @@ func (t target) tryFindVolumes(ctx context.Context, node kubenode.Facts) (volume
 	if !node.WasRead {
 		return nil
 	}
-	_ = callWithTimeout(ctx, func(ctx context.Context) (err error) {
-		volumes, err = t.findVolumes(ctx, node.Labels, nil)
-		return err
+	volumes, _ = readWithTimeout(ctx, func(ctx context.Context) ([]volume.Volume, error) {
+		return t.findVolumes(ctx, node.Labels, nil)
 	})
 	return volumes
 }

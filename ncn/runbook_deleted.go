@@ -13,7 +13,6 @@ import (
 	"github.com/ncnkit/lifecycle/internal/disruption"
 	"github.com/ncnkit/lifecycle/internal/runenv"
 	"github.com/ncnkit/lifecycle/internal/stepid"
-	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
@@ -88,11 +87,7 @@ func (w *deletionWatch) poll(ctx context.Context) bool {
 // isDeleted reports whether the Node of a master or worker is deleted, and its machine does not
 // respond. Karpenter's finalizer keeps a deleted Node for a while.
 func (s *boundSite) isDeleted(ctx context.Context, node lifecycle.Node) bool {
-	var known kube.Node
-	err := callWithTimeout(ctx, func(ctx context.Context) (err error) {
-		known, err = s.Kube.Node(ctx, node.Name)
-		return err
-	})
+	known, err := s.readNodeWithTimeout(ctx, node.Name)
 	hasNoNode := errors.Is(err, lifecycle.NotFound) || !known.Deleting.IsZero()
 	return hasNoNode && s.Exec != nil && lifecycle.KindOf(s.tryLogin(ctx, node)).Temporary()
 }
