@@ -2,6 +2,7 @@ package rpmtar
 
 import (
 	"cmp"
+
 	"github.com/ncnkit/lifecycle/bootsrv"
 )
 
