@@ -47,6 +47,7 @@ archives:
       - {src: "examples/patch-run/{README.md,freezes,haproxy.cfg}", info: *text}
       - {src: "examples/patch-run/{alertmanager-hook,haproxy-pool,no-freeze}", info: {owner: root, group: root, mode: 0755}}
       - {src: "cmd/{ncnctl,lifecycle-server}/deploy/*", dst: deploy, strip_parent: true, info: *text}
+      - {src: "ncn/podrun/*.yaml", dst: deploy, strip_parent: true, info: *text}
       - {src: "kube/kubeclient/*.yaml", dst: deploy, strip_parent: true, info: *text}
 
 checksum:

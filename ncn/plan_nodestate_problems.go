@@ -26,7 +26,7 @@ func (o nodeObservation) listProblemsOfErasedNode() []Problem {
 		rebuild.Backup = o.files.Source
 	}
 
-	wasContacted := o.state.Errors["node"] != "" || o.state.Power == power.Off
+	wasContacted := o.state.Reachability != "" || o.state.Power == power.Off
 	isUnderCordonOfRebuild := o.isMissing || slices.Contains(o.files.Last.Runs, o.state.CordonedBy)
 	isNotReturned := o.permit.Stage != permit.Spent || isUnderCordonOfRebuild
 	isPartiallyRebuilt := o.permit.MayHaveErased(o.id) && isNotReturned

@@ -89,7 +89,11 @@ func (w *deletionWatch) poll(ctx context.Context) bool {
 func (s *boundSite) isDeleted(ctx context.Context, node lifecycle.Node) bool {
 	known, err := s.readNodeWithTimeout(ctx, node.Name)
 	hasNoNode := errors.Is(err, lifecycle.NotFound) || !known.Deleting.IsZero()
-	return hasNoNode && s.Exec != nil && lifecycle.KindOf(s.tryLogin(ctx, node)).Temporary()
+	if !hasNoNode || s.Exec == nil {
+		return false
+	}
+	err = s.tryLogin(ctx, node)
+	return lifecycle.KindOf(err).Temporary() && !step.IsRunnerFailure(err)
 }
 
 // isLockOfDeletedNode is isDeleted for the node of a lock. An unfinished rebuild may have deleted

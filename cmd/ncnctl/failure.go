@@ -229,7 +229,7 @@ func describeNodeState(n ncn.NodeState) string {
 // reachTexts explains the reachability values that are not self-explanatory.
 var reachTexts = map[ncn.Reachability]string{
 	ncn.NodeForeign:     "foreign (another machine responds)",
-	ncn.NodeAlive:       "alive (no SSH response, but may be running)",
+	ncn.NodeAlive:       "alive (runs no commands, but may be running)",
 	ncn.NodeDenied:      "denied (the login or the host key is refused)",
 	ncn.NodeUnreachable: "unreachable (no sign of life)",
 	ncn.NodeReportedOff: "reported-off (only its BMC says so)",

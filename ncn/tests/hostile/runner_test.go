@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -46,7 +45,6 @@ func TestUntypedErrorOfARunnerIsReportedAsItIs(t *testing.T) {
 			isOver = true // in case -run skips the subtest
 			name := fmt.Sprintf("%s after %d commands", name, commands)
 			rig.Subtest(t, name, layout, func(t *testing.T, f *rig.Fixture) {
-				succeed := func(*fakes.Machine, []string, io.Reader, io.Writer, io.Writer) error { return nil }
 				f.HandleCommand("action.own", succeed)
 				f.HandleCommand("check.gpu", succeed)
 				runner := &untypedRunner{Runner: f.Exec(), node: "worker1"}

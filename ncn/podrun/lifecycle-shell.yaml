@@ -1,4 +1,4 @@
-# Lets lifecycle run commands on nodes without SSH. Whoever may exec or create pods in this namespace
+# Lets lifecycle run commands on nodes through pods. Whoever may exec or create pods in this namespace
 # is root on every node, so put nothing else here. To revoke the access, delete the namespace.
 apiVersion: v1
 kind: Namespace
@@ -32,7 +32,7 @@ spec:
       containers:
         # The pod only sleeps, and has no port or credentials. The image needs a /bin/busybox with nsenter.
         - name: shell
-          image: docker.io/library/busybox:1.37.0
+          image: "busybox:1.37.0"
           command: [/bin/busybox, sleep, "2147483647"]
           securityContext: {privileged: true, readOnlyRootFilesystem: true}
           # No limits, because read-only scripts run in this pod's cgroup.
