@@ -127,7 +127,7 @@ func (a *app) renderAdvice(s job.Status) advice.Text {
 	if hasRemedy(s, job.RemedyContinue) {
 		s = withCancelAdvice(s)
 	}
-	movesJournal := s.NeedsHandover && a.site.File.JournalEtcd == nil
+	movesJournal := s.NeedsHandover && a.site.File.JournalEtcd == nil && !a.usesPods()
 	return advice.Render(s, movesJournal, a.formatNcnctlCommand)
 }
 

@@ -130,7 +130,7 @@ func (a *app) printNodeTable(nodes []nodeView) {
 	for i, n := range nodes {
 		rows = append(rows, []string{
 			n.Node, string(n.Role), n.XName, string(n.Power), images[i], summarizeKubernetes(n.NodeState),
-			string(n.Reachability), string(n.System), n.Job, formatNodeStatus(n.NodeState),
+			string(n.Reachability), string(n.System), n.Job, formatNodeStatus(n.NodeState, a.runnerName()),
 		})
 	}
 	if slices.ContainsFunc(nodes, func(n nodeView) bool { return n.Group != "" }) {
@@ -168,8 +168,16 @@ func shortenImage(image string) string {
 	return strings.Join(elements[max(0, len(elements)-2):], "/")
 }
 
+// runnerName returns the word for the way in which commands reach the nodes.
+func (a *app) runnerName() string {
+	if a.usesPods() {
+		return "exec"
+	}
+	return "ssh"
+}
+
 // formatNodeStatus lists what is unusual about a node, such as "off, cordoned, armed".
-func formatNodeStatus(n ncn.NodeState) string {
+func formatNodeStatus(n ncn.NodeState, runner string) string {
 	var unusual []string
 	add := func(applies bool, word string) {
 		if applies && word != "" {
@@ -180,7 +188,7 @@ func formatNodeStatus(n ncn.NodeState) string {
 	isReachable := n.Reachability == ncn.NodeReachable
 	isAlive := n.Reachability == ncn.NodeAlive
 	isOff := n.Reachability == ncn.NodeOff || n.Reachability == ncn.NodeReportedOff
-	add(isAlive, "no-ssh") // "alive" would read as healthy
+	add(isAlive, "no-"+runner) // "alive" would read as healthy
 	add(!isReachable && !isAlive, string(n.Reachability))
 	add(n.Power == power.Off && !isOff, string(ncn.NodeReportedOff))
 	add(n.System != ncn.SystemOK, string(n.System))
@@ -266,7 +274,7 @@ func describeNextBoot(n ncn.NodeState) string {
 // nameSource returns the name of a key of [ncn.NodeState.Errors] for use in a sentence.
 func nameSource(source string) string {
 	names := map[string]string{
-		"power": "the BMC", "node": "the node over SSH", "kubernetes": "Kubernetes", "locks": "the lock table",
+		"power": "the BMC", "kubernetes": "Kubernetes", "locks": "the lock table",
 		"backups": "the backup store", "soak": "the result of its soak",
 	}
 	return cmp.Or(names[source], "the "+source)
@@ -275,7 +283,7 @@ func nameSource(source string) string {
 func (a *app) printNode(ctx context.Context, n ncn.NodeState) {
 	a.stdout.printf("Node %s (%s)", n.Node, joinNonEmpty(", ", string(n.Role), n.XName))
 	a.stdout.printField("Group", n.Group)
-	a.stdout.printField("Status", formatNodeStatus(n))
+	a.stdout.printField("Status", formatNodeStatus(n, a.runnerName()))
 	a.stdout.printField("Reachability", reachTexts[n.Reachability])
 	a.stdout.printField("Power", string(n.Power))
 	a.stdout.printField("Image", n.RunningImage)

@@ -31,7 +31,7 @@ func TestOnlyAHealthyNodeIsReady(t *testing.T) {
 			state := ncn.NodeState{Reachability: ncn.NodeReachable, Power: power.On, Kubernetes: "ready"}
 			change(&state)
 
-			require.Equal(t, want, formatNodeStatus(state))
+			require.Equal(t, want, formatNodeStatus(state, "ssh"))
 		})
 	}
 }
