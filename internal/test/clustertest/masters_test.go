@@ -1,9 +1,12 @@
 package clustertest
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle/ncn/podrun"
 )
 
 // TestMasters covers the quorum of a stacked etcd. The site file has no etcd endpoints, so ncnctl
@@ -14,7 +17,24 @@ func TestMasters(t *testing.T) {
 	c.writeSite(t, "{minReady: 20s}")
 
 	runOrStop(t, "rolling", c.rebootAllMasters)
-	t.Run("frozen", c.refuseRebootWhileAnEtcdMemberIsFrozen)
+	runOrStop(t, "frozen", c.refuseRebootWhileAnEtcdMemberIsFrozen)
+	t.Run("nossh", c.rebootAllMastersThroughPods)
+}
+
+// ncnctl uses the API server of n1, so it reaches no node at all while n1 reboots.
+func (c *cluster) rebootAllMastersThroughPods(t *testing.T) {
+	const kubectl = "sudo kubectl --kubeconfig " + adminConf + " "
+	n1 := c.guests[0]
+	c.runOnce(t, n1, kubectl+"apply -f -", podrun.Manifest(busyboxImage))
+	c.runOnce(t, n1, kubectl+bindShellRole, "")
+	c.waitForReadyPods(t, podrun.Namespace, len(c.guests))
+	c.writeFile(t, "site.yaml", strings.Replace(podSite, "minReady: 3s", "minReady: 20s", 1)+"kubeconfig: kubeconfig\n")
+	c.stopSSH(t, n1.Name+adminConf)
+
+	c.rebootAllMasters(t)
+
+	c.requireQuorum(t)
+	c.requireNoSSH(t)
 }
 
 func (c *cluster) rebootAllMasters(t *testing.T) {
