@@ -104,6 +104,8 @@ type Cluster struct {
 	journal  *journal.Memory
 	lockFile string // "" unless all nodes are standalone
 
+	addShellPods sync.Once // for ExecThroughPods
+
 	mu                 sync.Mutex
 	machines           map[string]*Machine // by node name
 	storage            []*Machine

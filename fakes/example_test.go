@@ -8,6 +8,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/memkube"
 	"github.com/ncnkit/lifecycle/kube"
@@ -64,6 +65,26 @@ func ExampleCluster_Kube() {
 		fmt.Println(blocked)
 	}
 	// Output: cannot evict shop/db-0: Cannot evict pod as it would violate the pod's disruption budget. The disruption budget db needs 1 healthy pods and has 1 currently
+}
+
+// A site without SSH reboots a node through its kubelet, and cannot reach a node without one.
+func ExampleCluster_ExecThroughPods() {
+	ctx := context.Background()
+	cluster := fakes.New(fakes.Layout{Kubeadm: true, NoBMC: true, Masters: 1, Workers: 3, Fast: true})
+	site := cluster.Site()
+	site.Exec = cluster.ExecThroughPods()
+	site.Installer = nil
+
+	if err := ncn.Reboot(ctx, site.Host("worker1")); err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println("boots:", cluster.Machine("worker1").BootCount())
+
+	cluster.Kubernetes().StopKubelet("worker2")
+	fmt.Println("without a kubelet:", lifecycle.KindOf(ncn.CheckLogin(ctx, site.Host("worker2"))))
+	// Output:
+	// boots: 2
+	// without a kubelet: unavailable
 }
 
 // A test sets the configuration status of a node to pending, and the program reads it.
