@@ -39,11 +39,18 @@ type Config struct {
 	// 127.0.0.1:0, which cannot be dialed.
 	NodeAddrs map[string]string
 
+	// Exec runs the program of a pods/exec request for a pod on that node, and returns its exit
+	// status. Set it to the ExecInPod of a fakessh.Server. ctx ends when the handler is closed.
+	// Default: the subresource is not served.
+	Exec func(
+		ctx context.Context, node string, argv []string, stdin io.ReadCloser, stdout, stderr io.Writer,
+	) (status int, err error)
+
 	// NoWatchList refuses streamed lists, like servers before Kubernetes 1.32.
 	NoWatchList bool
 
-	// OnEvent is called after the response to a request, or at the start of a watch. OnEvent must
-	// be safe for concurrent use.
+	// OnEvent is called after the response to a request, or at the start of a watch or an exec.
+	// OnEvent must be safe for concurrent use.
 	OnEvent func(Event)
 }
 
@@ -167,6 +174,9 @@ func (h *Handler) serveResource(w http.ResponseWriter, req *request) error {
 			return methodNotSupportedError(req)
 		}
 		return h.handleEviction(w, req)
+	}
+	if req.qualifiedResource() == "pods/exec" && h.cfg.Exec != nil {
+		return h.handleExec(w, req)
 	}
 	if req.subresource != "" {
 		http.Error(w, "404 page not found", http.StatusNotFound)

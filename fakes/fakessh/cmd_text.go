@@ -68,9 +68,9 @@ func runSort(inv *invocation) int {
 }
 
 // runTr simulates `tr -d SET` and `tr SET1 SET2`, with sets of single characters and the escapes
-// \n, \t and \\.
+// \n, \t, \000 and \\.
 func runTr(inv *invocation) int {
-	unescape := strings.NewReplacer(`\n`, "\n", `\t`, "\t", `\\`, `\`)
+	unescape := strings.NewReplacer(`\n`, "\n", `\t`, "\t", `\000`, "\x00", `\\`, `\`)
 	if len(inv.args) != 2 || strings.ContainsAny(inv.args[1], "[]-") {
 		return inv.failUnsupportedArgs()
 	}

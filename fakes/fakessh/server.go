@@ -66,6 +66,7 @@ const (
 //   - The kubeadm and mount scripts are not interpreted: package fakes simulates them.
 //   - Logins have no startup files. The wrapper that ncn/sshrun puts around a script is simulated,
 //     and [Config.Names] refers to the script inside it.
+//   - [Server.ExecInPod] has no process groups. A script whose output nobody reads ends by SIGPIPE.
 //   - crictl pulls at once. Registries have all images, whose sizes are generated.
 //   - pdsh reaches only iSCSI clients, and does not wait for one that hangs.
 //   - goss runs simulated suites: see [fakes.Cluster.FailGossTest]. rpm has one version of a

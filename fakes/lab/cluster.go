@@ -23,6 +23,9 @@ func (c *Config) setDefaultsAndValidate() error {
 	if c.Speed == 0 {
 		c.Speed = 100
 	}
+	if err := c.validateNoSSH(); err != nil {
+		return err
+	}
 	if c.Standalone != 0 {
 		if err := c.validateStandalone(); err != nil {
 			return err

@@ -23,6 +23,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/fakessh"
 	"github.com/ncnkit/lifecycle/sitefile"
 )
 
@@ -57,6 +58,7 @@ type accessInfo struct {
 	kubeToken      lifecycle.Secret
 	serviceAccount lifecycle.Secret // logs in to Vault
 	key            ssh.PublicKey
+	shells         *fakessh.Server
 	ssh            map[string]string     // node -> address
 	bmcs           map[string]string     // node -> address
 	pins           map[string][]string   // name of a BMC -> fingerprints of its certificate
@@ -158,6 +160,8 @@ func (l *Lab) writeSiteAndAccessFiles(access accessInfo) error {
 	switch {
 	case l.cfg.Standalone > 0:
 		text, err = l.writeStandaloneFilesAndRenderSite()
+	case l.cfg.NoSSH:
+		text, err = l.writePodFilesAndRenderSite()
 	case l.cfg.Kubeadm:
 		text, err = l.writeKubeadmFilesAndRenderSite()
 	default:

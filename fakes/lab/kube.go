@@ -26,9 +26,14 @@ func (l *Lab) serveKube(ctx context.Context, access *accessInfo) error {
 	access.kubeToken = lifecycle.NewSecret(randomHex(16))
 	l.cluster.RegisterSecret(access.kubeToken.Reveal())
 
-	api := fakekube.New(fakekube.Config{
+	cfg := fakekube.Config{
 		Cluster: l.cluster, Token: access.kubeToken, NodeAddrs: access.ssh, OnEvent: l.wire.recordKubeRequest,
-	})
+	}
+	if l.cfg.NoSSH {
+		l.cluster.ExecThroughPods() // adds the DaemonSet
+		cfg.Exec = access.shells.ExecInPod
+	}
+	api := fakekube.New(cfg)
 	url, err := l.startHTTPServer(ctx, api, ca.serverTLSConfig())
 	l.closers = append(l.closers, func() error { api.Close(); return nil })
 	access.kubeconfig = fakekube.Kubeconfig(url, access.kubeToken, ca.root)

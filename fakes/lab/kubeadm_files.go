@@ -56,7 +56,7 @@ func (l *Lab) renderPace() string {
 		l.cfg.scaleAndClampInterval(10*time.Second), l.cfg.scaleAndClampInterval(20*time.Second))
 }
 
-// plainSite is the site file of docs/guides/kubernetes-reboots.md.
+// plainSite is the site file of docs/guides/rollouts.md.
 const plainSite = `cluster: lab
 inventory: kubernetes
 kubeconfig: ../kubeconfig

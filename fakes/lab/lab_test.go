@@ -28,7 +28,10 @@ import (
 	"github.com/ncnkit/lifecycle/sitefile"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	// After a canceled exec, client-go's heartbeat ends only with its next ping.
+	goleak.VerifyTestMain(m, goleak.IgnoreAnyFunction("k8s.io/client-go/tools/remotecommand.(*heartbeat).start"))
+}
 
 // startLab starts a lab for a test, and loads its site file as a program would.
 func startLab(t *testing.T, cfg lab.Config) (*lab.Lab, *sitefile.Site) {

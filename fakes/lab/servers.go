@@ -66,16 +66,19 @@ func (l *Lab) serveSSH(access *accessInfo) error {
 		}
 	}
 
-	cfg := fakessh.Config{
-		Cluster: l.cluster, Addr: loopback, AuthorizedKeys: []ssh.PublicKey{access.key}, Names: names,
-		NodeAddrs: addrs,
+	keys := []ssh.PublicKey{access.key}
+	if l.cfg.NoSSH {
+		keys = nil
 	}
+
+	cfg := fakessh.Config{Cluster: l.cluster, Addr: loopback, AuthorizedKeys: keys, Names: names, NodeAddrs: addrs}
 	cfg.Internals(simenv.Key{}).OnEvent = l.wire.recordSSHEvent
 	srv, err := fakessh.Serve(cfg)
 	if err != nil {
 		return err
 	}
 	l.closers = append(l.closers, srv.Close)
+	access.shells = srv
 	access.ssh = srv.Addrs()
 	return nil
 }
