@@ -10,12 +10,12 @@ import (
 
 const operatorHome = "/mnt/ops"
 
-// rebootAsANewUser runs the guide's first commands as a user who has only what kubectl and ssh
+// rebootAsANewUser runs the guide's commands for SSH as a user who has only what kubectl and ssh
 // need, before the shipped manifests are applied.
 func (c *cluster) rebootAsANewUser(t *testing.T) {
 	guide := readFile(t, "../../../docs/guides/kubernetes-reboots.md")
-	firstBlock := regexp.MustCompile("(?s)```sh\n(.*?)\n```").FindStringSubmatch(guide)[1]
-	commands := strings.Split(strings.ReplaceAll(firstBlock, "worker1", "n2"), "\n")
+	block := regexp.MustCompile("(?s)## Use SSH instead\n.*?```sh\n(.*?)\n```").FindStringSubmatch(guide)[1]
+	commands := strings.Split(strings.ReplaceAll(block, "worker1", "n2"), "\n")
 	require.Len(t, commands, 3)
 
 	start := c.logInAsOperator(t)
