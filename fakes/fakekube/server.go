@@ -42,6 +42,8 @@ type Config struct {
 	// Exec runs the program of a pods/exec request for a pod on that node, and returns its exit
 	// status. Set it to the ExecInPod of a fakessh.Server. ctx ends when the handler is closed.
 	// Default: the subresource is not served.
+	//
+	// SPDY and terminals are not simulated, and a running program outlives its pod and its kubelet.
 	Exec func(
 		ctx context.Context, node string, argv []string, stdin io.ReadCloser, stdout, stderr io.Writer,
 	) (status int, err error)
