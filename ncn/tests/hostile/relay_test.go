@@ -128,6 +128,33 @@ func TestRebootOutlastsABrokenRelay(t *testing.T) {
 	}
 }
 
+func TestInhibitorBlocksTheRebootAlthoughTheRunnerFails(t *testing.T) {
+	failures := map[string]error{
+		"the relay is broken":    lifecycle.Unavailable.Errorf("%w", lifecycle.ErrRelayFailed),
+		"the runner is rejected": lifecycle.Internal.Errorf("the API server refuses to run commands"),
+	}
+	for name, failure := range failures {
+		t.Run(name, func(t *testing.T) {
+			rig.RunOnKubeadmNode(t, "worker2", rig.WithoutBMC, func(t *testing.T, n *rig.KubeadmNode) {
+				n.Machine.SetShutdownInhibitor("APT")
+				direct := n.Site.Exec
+				n.Site.Exec = rig.ExecFunc(
+					func(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
+						if cmd.Name == "ncn.inhibitors" {
+							return lifecycle.Result{}, failure
+						}
+						return direct.Run(ctx, node, cmd)
+					})
+
+				err := ncn.Reboot(t.Context(), n.Host())
+
+				require.ErrorContains(t, err, "cannot list the shutdown inhibitors")
+				require.Equal(t, 1, n.Machine.BootCount())
+			})
+		})
+	}
+}
+
 func succeed(*fakes.Machine, []string, io.Reader, io.Writer, io.Writer) error { return nil }
 
 // kubeletRunner says that it depends on the kubelet.
