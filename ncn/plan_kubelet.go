@@ -27,22 +27,12 @@ func (s *boundSite) checkRunnerFitsOp(ctx context.Context, op Op, node lifecycle
 	return nil
 }
 
-// refuseIfThroughKubelet returns an error about subject if the runner depends on the kubelet. The
-// answer is cached, because a runner with jump hosts runs a command on each of them for it.
+// refuseIfThroughKubelet returns an error about subject if the runner depends on the kubelet.
 func (s *boundSite) refuseIfThroughKubelet(ctx context.Context, subject string) error {
-	if s.Exec == nil {
-		return nil
-	}
-	needsKubelet := s.needsKubelet.Load()
-	if needsKubelet == nil {
-		needsKubelet = new(slices.Contains(s.Exec.JumpHostBootIDs(ctx), lifecycle.ThroughKubelet))
-		if err := ctx.Err(); err != nil {
-			return err
-		}
-		s.needsKubelet.Store(needsKubelet)
-	}
+	ended, cancel := context.WithCancel(ctx)
+	cancel() // Otherwise a runner would query its jump hosts, and wait for any that is down.
 
-	if *needsKubelet {
+	if s.Exec != nil && slices.Contains(s.Exec.JumpHostBootIDs(ended), lifecycle.ThroughKubelet) {
 		return lifecycle.Precondition.Errorf("%s needs access to the machine without its kubelet, but this site "+
 			"runs commands through pods; use a site that logs in to its nodes", subject)
 	}

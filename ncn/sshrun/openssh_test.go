@@ -283,6 +283,10 @@ func TestJumpHostBootIDs(t *testing.T) {
 	defer r.Close()
 
 	require.Equal(t, []string{"boot of first"}, r.JumpHostBootIDs(contextWithDeadline(t)))
+
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	require.Empty(t, r.JumpHostBootIDs(ended))
 }
 
 func TestProxyJumpRefuses(t *testing.T) {

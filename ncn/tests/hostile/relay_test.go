@@ -164,6 +164,33 @@ func (kubeletRunner) JumpHostBootIDs(context.Context) []string {
 	return []string{lifecycle.ThroughKubelet}
 }
 
+// deadJumpHostRunner waits for its jump host, as package sshrun does.
+type deadJumpHostRunner struct {
+	lifecycle.Runner
+	timeouts atomic.Int64
+}
+
+func (r *deadJumpHostRunner) JumpHostBootIDs(ctx context.Context) []string {
+	select {
+	case <-ctx.Done():
+	case <-time.After(10 * time.Second):
+		r.timeouts.Add(1)
+	}
+	return nil
+}
+
+func TestForcedPowerOffDoesNotWaitForAJumpHost(t *testing.T) {
+	rig.Subtest(t, "it is down", fakes.Layout{Kubeadm: true, Workers: 3}, func(t *testing.T, f *rig.Fixture) {
+		runner := &deadJumpHostRunner{Runner: f.Site.Exec}
+		f.Site.Exec = runner
+		f.Spec.Force = "it overheats"
+
+		require.NoError(t, f.Run(ncn.OpPowerOff, "worker2"))
+
+		require.Zero(t, runner.timeouts.Load())
+	})
+}
+
 const needsOtherRunner = "without its kubelet"
 
 func TestWhatNeedsMoreThanAKubeletIsRefusedBeforeAnyChange(t *testing.T) {
