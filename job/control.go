@@ -24,7 +24,7 @@ func (s *Service) newRolloutControl(id string) scheduler.Control {
 //
 // Errors: Precondition (the job has ended), Invalid (the reason is empty), NotFound.
 func (s *Service) Pause(ctx context.Context, id, reason string) error {
-	return lifecycle.Wrap(s.newRolloutControl(id).Pause(ctx, reason), "")
+	return s.finishPauseChange(ctx, id, true, s.newRolloutControl(id).Pause(ctx, reason))
 }
 
 // Stop is like [Service.Pause], but also stops the running hosts that are still intact, in
@@ -36,7 +36,7 @@ func (s *Service) Pause(ctx context.Context, id, reason string) error {
 //
 // Errors: Conflict (the job is canceling), and those of Pause.
 func (s *Service) Stop(ctx context.Context, id, reason string) error {
-	return lifecycle.Wrap(s.newRolloutControl(id).Stop(ctx, reason), "")
+	return s.finishPauseChange(ctx, id, true, s.newRolloutControl(id).Stop(ctx, reason))
 }
 
 // Unpause ends a pause. Held hosts remain held.
@@ -44,7 +44,20 @@ func (s *Service) Stop(ctx context.Context, id, reason string) error {
 // Errors: Conflict (the job is canceling), Precondition (the job has ended), NotFound.
 func (s *Service) Unpause(ctx context.Context, id string) error {
 	defer s.wakeServeLoop()
-	return lifecycle.Wrap(s.newRolloutControl(id).Resume(ctx, "resumed"), "")
+	return s.finishPauseChange(ctx, id, false, s.newRolloutControl(id).Resume(ctx, "resumed"))
+}
+
+// finishPauseChange returns the error of a control request, or else calls the kind's Paused hook.
+func (s *Service) finishPauseChange(ctx context.Context, id string, isPaused bool, err error) error {
+	if err != nil {
+		return lifecycle.Wrap(err, "")
+	}
+	s.notifyKind(ctx, id, "Paused", func(r *scheduler.Rollout) {
+		if r.Paused != nil {
+			r.Paused(ctx, isPaused)
+		}
+	})
+	return nil
 }
 
 // Hold keeps a job from starting one host, until [Service.Unhold] or [Service.Skip]. Other jobs may
@@ -93,13 +106,17 @@ func (s *Service) Skip(ctx context.Context, id, host, reason string) error {
 	if err := s.newRolloutControl(id).Skip(ctx, host, reason); err != nil {
 		return lifecycle.Wrap(err, "")
 	}
-	s.notifyKindOfSkip(ctx, id, host)
+	s.notifyKind(ctx, id, "Skipped", func(r *scheduler.Rollout) {
+		if r.Skipped != nil {
+			r.Skipped(ctx, host)
+		}
+	})
 	return nil
 }
 
-// notifyKindOfSkip calls the kind's Skipped hook. Errors are ignored, because the skip is valid
-// even if this program does not support the job's kind.
-func (s *Service) notifyKindOfSkip(ctx context.Context, id, host string) {
+// notifyKind calls a hook of the job's kind. Errors are ignored, because a control request is valid
+// even if this program does not support that kind.
+func (s *Service) notifyKind(ctx context.Context, id, hook string, call func(*scheduler.Rollout)) {
 	j, err := scheduler.Load(ctx, s.journal, id)
 	if err != nil {
 		return
@@ -109,12 +126,10 @@ func (s *Service) notifyKindOfSkip(ctx context.Context, id, host string) {
 		return
 	}
 
-	if r.Skipped != nil {
-		_ = guard.Call("Skipped", func() error {
-			r.Skipped(ctx, host)
-			return nil
-		})
-	}
+	_ = guard.Call(hook, func() error {
+		call(r)
+		return nil
+	})
 }
 
 // Cancel ends a job. Once Cancel has returned, no further host starts, and running hosts start only
