@@ -40,24 +40,36 @@ type TimerCall struct {
 }
 
 // ReportTimer writes the timer's metrics and sends a notification if something has changed or a
-// weekly reminder is due. It ignores a call outside the window or concurrent with another call,
-// because such a call has not examined the cluster.
+// weekly reminder is due. It ignores a call that ran no job because it was outside the window,
+// concurrent with another call, or the last of its pod.
 func (s *Site) ReportTimer(ctx context.Context, c TimerCall) {
 	isOutsideWindow := c.Result.WindowClosed && c.Err == nil
-	wasSkipped := isOutsideWindow || errors.As(c.Err, new(*lifecycle.LockedError))
+	wasSkipped := isOutsideWindow || c.Result.PodIsEnding || errors.As(c.Err, new(*lifecycle.LockedError))
 	if wasSkipped && len(c.Result.Jobs) == 0 {
 		return
 	}
 
-	name := "ncnctl-" + url.QueryEscape(s.File.Cluster) + "@" + url.QueryEscape(c.Name)
-	if dir := s.File.MetricsDir; dir != "" {
-		if err := replaceFile(filepath.Join(dir, name+".prom"), c.formatMetrics(s.File.Cluster), 0o644); err != nil {
+	if path := s.File.TimerMetricsPath(c.Name); path != "" {
+		if err := replaceFile(path, c.formatMetrics(s.File.Cluster), 0o644); err != nil {
 			s.warn(fmt.Errorf("the metrics were not written; check metricsDir: %w", err))
 		}
 	}
 	if s.File.Notify != nil {
-		s.notifyOfChanges(ctx, c, name+".json")
+		s.notifyOfChanges(ctx, c, s.File.nameFilesOfTimer(c.Name)+".json")
 	}
+}
+
+// TimerMetricsPath returns the file in which [Site.ReportTimer] keeps a timer's metrics, or "" if
+// MetricsDir is not set.
+func (f *File) TimerMetricsPath(timer string) string {
+	if f.MetricsDir == "" {
+		return ""
+	}
+	return filepath.Join(f.MetricsDir, f.nameFilesOfTimer(timer)+".prom")
+}
+
+func (f *File) nameFilesOfTimer(timer string) string {
+	return "ncnctl-" + url.QueryEscape(f.Cluster) + "@" + url.QueryEscape(timer)
 }
 
 // hasFailed is false for a call that has only deferred nodes.

@@ -42,6 +42,8 @@ exit sooner. The server still completes any reboot or reinstall in progress.
 A job is not paused if ncnctl crashes, is killed with SIGKILL, or reaches its
 --timeout. If a server shares the journal, it takes over such a job. The serve,
 unattended, show and cancel commands never pause a job either.
+
+With "unattended --pod", a signal finishes a reboot, and then cancels the job.
 `,
 
 	"environment": `ncnctl reads these environment variables:
