@@ -47,7 +47,8 @@ func TestArchiveHasWhatTheGuidesNeed(t *testing.T) {
 		"README.md", "CHANGELOG.md", "SECURITY.md", "CONTRIBUTING.md", "LICENSE", "THIRD_PARTY_LICENSES",
 		"deploy/ncnctl-nightly.service", "deploy/ncnctl-nightly.timer", "deploy/lifecycle.service",
 		"deploy/clusterrole.yaml", "deploy/start-first.yaml", "deploy/kubernetes.yaml", "deploy/Containerfile",
-		"deploy/lifecycle-shell.yaml", "ncn/internal/unsaved/disposable.txt",
+		"deploy/lifecycle-shell.yaml", "deploy/in-cluster.yaml", "deploy/ncnctl.Containerfile",
+		"ncn/internal/unsaved/disposable.txt",
 		"examples/reboot/main.go", "examples/repair/main.go", "examples/upgrade/main.go",
 		"examples/reboot/main_test.go", "examples/repair/main_test.go", "examples/upgrade/main_test.go",
 	})
