@@ -25,7 +25,7 @@ func TestDoctorPrintsTheGuidesCommandsThatEnableTheProbe(t *testing.T) {
 
 		stdout, _ := o.expectNoChange(exitOK, "doctor")
 
-		for _, start := range []string{"kubectl apply ", "kubectl -n lifecycle-probe "} {
+		for _, start := range []string{"kubectl apply -f deploy/clusterrole", "kubectl -n lifecycle-probe "} {
 			_, rest, isInGuide := strings.Cut(string(guide), start)
 			require.True(o.t, isInGuide)
 			args, _, _ := strings.Cut(rest, "\n")
