@@ -48,7 +48,7 @@ func (c *cluster) enableStartFirst(t *testing.T) {
 	manifests := readFile(t, "../../../kube/kubeclient/start-first.yaml")
 	c.kubectl(t, manifests, "create -f -")
 	c.kubectl(t, "", "create clusterrolebinding lifecycle-start-first --clusterrole lifecycle-start-first "+
-		"--user ncnctl --serviceaccount lifecycle:lifecycle")
+		"--user ncnctl --serviceaccount lifecycle:lifecycle --serviceaccount lifecycle-system:ncnctl")
 	site := readFile(t, c.filePath("site.yaml"))
 	c.writeFile(t, "site.yaml", site+"drain: {startFirst: 5m}\n")
 	t.Cleanup(func() {
