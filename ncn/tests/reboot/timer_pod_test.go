@@ -11,13 +11,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// podCluster runs a timer with a canary in a pod, like in-cluster.yaml. The master takes no pods.
+// podCluster runs a timer with a canary in a pod, like in-cluster.yaml. The masters take no pods.
 type podCluster struct {
 	plainCluster
 	timer ncn.Timer
@@ -25,15 +24,15 @@ type podCluster struct {
 	homes []string // the node of each pod so far
 }
 
-// newPodCluster starts the pod on ncn-w001.
+// newPodCluster starts the pod on worker1.
 func newPodCluster(t *testing.T, workers int, needReboot ...string) *podCluster {
-	c := &podCluster{plainCluster: newPlainCluster(t, fakes.Layout{Masters: 1, Workers: workers})}
+	c := &podCluster{plainCluster: newPlainCluster(t, kubeadmWithWorkers(workers))}
 	c.site.Exec = c.ExecThroughPods()
 	c.timer = c.newTimer(needReboot...)
-	c.timer.Spec.Hosts = workersUpTo(workers)
+	c.timer.Spec.Hosts = threeWorkers[:workers]
 	c.timer.Spec.Policy.Canary = 1
 	c.timer.Spec.Policy.Waves.Soak = lifecycle.Duration(30 * time.Minute)
-	c.startPod("ncn-w001")
+	c.startPod("worker1")
 	return c
 }
 
@@ -54,7 +53,7 @@ func (c *podCluster) startPod(node string) {
 
 func (c *podCluster) run(opts ...lifecycle.Option) (ncn.TimerResult, error) {
 	result, err := c.timer.RunInPod(c.t.Context(), c.pod.Ref(), opts...)
-	c.t.Log(c.pod.Node, result.PodIsEnding, result.Waiting, err)
+	c.t.Log(c.pod.Node, result.PodIsEnding, err)
 	return result, err
 }
 
@@ -83,7 +82,7 @@ func (c *podCluster) listLabeled() []string {
 }
 
 func TestTimerInAPodRebootsItsNodeFromAnother(t *testing.T) {
-	const w1, w2, w3 = "ncn-w001", "ncn-w002", "ncn-w003"
+	const w1, w2, w3 = "worker1", "worker2", "worker3"
 	tests := map[string]struct {
 		workers               int
 		need, rebooted, homes []string
@@ -116,13 +115,13 @@ func TestTimerInAPodRebootsItsNodeFromAnother(t *testing.T) {
 
 func TestTimerInAPodDefersTheOnlySchedulableNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := newPodCluster(t, 1, "ncn-w001")
+		cluster := newPodCluster(t, 1, "worker1")
 
 		result, err := cluster.run()
 
 		require.ErrorIs(t, err, lifecycle.Deferred)
 		require.False(t, result.PodIsEnding)
-		require.Contains(t, result.Waiting[0].Reason, "this program runs on ncn-w001 itself")
+		require.Contains(t, result.Waiting[0].Reason, "this program runs on worker1 itself")
 		require.NotContains(t, err.Error(), "safe-to-evict")
 		require.Empty(t, cluster.listRebooted())
 		require.Empty(t, cluster.listLabeled())
@@ -133,16 +132,17 @@ func TestBadUpdateDoesNotReachTheNodeOfTheTimersPod(t *testing.T) {
 	for _, workers := range []int{2, 3} {
 		t.Run(fmt.Sprint(workers, " workers"), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				cluster := newPodCluster(t, workers, workersUpTo(workers)...)
-				cluster.after(20*time.Minute, cluster.Machine("ncn-w002").Reboot) // during the canary's soak
+				cluster := newPodCluster(t, workers, threeWorkers[:workers]...)
+				cluster.after(20*time.Minute, cluster.Machine("worker2").Reboot) // during the canary's soak
 
 				errs := cluster.runForTwoHours()
 
+				require.NotEmpty(t, errs)
 				var blocked *ncn.TimerBlockedError
 				require.ErrorAs(t, errs[len(errs)-1], &blocked)
-				require.Equal(t, "ncn-w002", blocked.Node)
-				require.Equal(t, []string{"ncn-w002"}, cluster.listRebooted())
-				require.Equal(t, []string{"ncn-w001"}, cluster.homes, "a blocked timer keeps its journal")
+				require.Equal(t, "worker2", blocked.Node)
+				require.Equal(t, []string{"worker2"}, cluster.listRebooted())
+				require.Equal(t, []string{"worker1"}, cluster.homes, "a blocked timer keeps its journal")
 			})
 		})
 	}
@@ -150,24 +150,24 @@ func TestBadUpdateDoesNotReachTheNodeOfTheTimersPod(t *testing.T) {
 
 func TestTimerWhosePodIsPutBackWorksOnTheOtherNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := newPodCluster(t, 3, "ncn-w001", "ncn-w002")
+		cluster := newPodCluster(t, 3, "worker1", "worker2")
 		result, err := cluster.run()
 		require.NoError(t, err)
 		require.True(t, result.PodIsEnding)
-		require.Equal(t, []string{"ncn-w001", "ncn-w002"}, cluster.listLabeled())
-		cluster.startPod("ncn-w001") // ncn-w003 is full
+		require.Equal(t, []string{"worker1", "worker2"}, cluster.listLabeled())
+		cluster.startPod("worker1") // worker3 is full
 
 		result, err = cluster.run()
 
 		require.ErrorIs(t, err, lifecycle.Deferred)
 		require.False(t, result.PodIsEnding)
-		require.Equal(t, []string{"ncn-w002"}, cluster.listRebooted())
+		require.Equal(t, []string{"worker2"}, cluster.listRebooted())
 	})
 }
 
 func TestDeletedPodKeepsTheLabelsForItsSuccessor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := newPodCluster(t, 3, "ncn-w001")
+		cluster := newPodCluster(t, 3, "worker1")
 		_, err := cluster.run()
 		require.NoError(t, err)
 
@@ -175,15 +175,15 @@ func TestDeletedPodKeepsTheLabelsForItsSuccessor(t *testing.T) {
 
 		require.NoError(t, err)
 		require.True(t, result.PodIsEnding)
-		require.Equal(t, []string{"ncn-w001"}, cluster.listLabeled())
+		require.Equal(t, []string{"worker1"}, cluster.listLabeled())
 	})
 }
 
 func TestTimerInAnEndingPodReturnsItsNode(t *testing.T) {
-	for step, rebooted := range map[string][]string{"drain": nil, "boot": {"ncn-w002"}} {
+	for step, rebooted := range map[string][]string{"drain": nil, "boot": {"worker2"}} {
 		t.Run(step, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				cluster := newPodCluster(t, 3, "ncn-w002", "ncn-w003")
+				cluster := newPodCluster(t, 3, "worker2", "worker3")
 				sigterm := make(chan struct{})
 				send := sync.OnceFunc(func() { close(sigterm) })
 
@@ -213,7 +213,7 @@ func TestTimerInAPodWaitsForItsPredecessor(t *testing.T) {
 				old := cluster.pod.Ref()
 				cluster.k8s.ChangePod(old, func(p *kube.Pod) { p.Deleting = time.Now() })
 				cluster.after(tt.stopTime, func() { cluster.k8s.RemovePod(old) })
-				cluster.startPod("ncn-w002")
+				cluster.startPod("worker2")
 				began := time.Now()
 
 				_, err := cluster.run()
@@ -227,8 +227,8 @@ func TestTimerInAPodWaitsForItsPredecessor(t *testing.T) {
 
 func TestTimerInAPodRejectsBadInput(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := newPodCluster(t, 2, "ncn-w001", "ncn-w002")
-		bare := cluster.k8s.AddPod(kube.Pod{Namespace: "default", Name: "bare", Node: "ncn-w001"})
+		cluster := newPodCluster(t, 2, "worker1", "worker2")
+		bare := cluster.k8s.AddPod(kube.Pod{Namespace: "default", Name: "bare", Node: "worker1"})
 
 		_, unnamedErr := cluster.timer.RunInPod(t.Context(), kube.PodRef{Name: "ncnctl-1"})
 		_, missingErr := cluster.timer.RunInPod(t.Context(), kube.PodRef{Namespace: "default", Name: "ncnctl-1"})
