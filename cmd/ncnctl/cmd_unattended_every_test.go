@@ -47,19 +47,19 @@ func TestEveryRejectsWhatItCannotApply(t *testing.T) {
 
 // startRepeating runs "unattended reboot --all --every" in a lab. terminate sends SIGTERM, and
 // returns the exit code.
-func startRepeating(t *testing.T, l *lab.Lab, flags ...string) (stderr *syncBuffer, terminate func() int) {
-	stderr = &syncBuffer{}
+func startRepeating(t *testing.T, l *lab.Lab, flags ...string) (log *syncBuffer, terminate func() int) {
+	log = &syncBuffer{}
 	args := append([]string{"--site", l.SiteFile(), "unattended", "reboot", "--all", "--every", "50ms"}, flags...)
 	code := make(chan int, 1)
-	go func() { code <- run(t.Context(), args, strings.NewReader(""), io.Discard, stderr, noEnv) }()
-	return stderr, func() int {
+	go func() { code <- run(t.Context(), args, strings.NewReader(""), log, log, noEnv) }()
+	return log, func() int {
 		signalSelf(t, syscall.SIGTERM)
 		select {
 		case c := <-code:
-			t.Log(stderr)
+			t.Log(log)
 			return c
 		case <-time.After(waitTimeout):
-			require.FailNow(t, "the command has not ended", stderr.String())
+			require.FailNow(t, "the command has not ended", log.String())
 			return 0
 		}
 	}
@@ -75,9 +75,9 @@ func TestEveryReloadsTheSiteFileAndServesMetrics(t *testing.T) {
 		require.NoError(t, os.Rename(next, l.SiteFile()))
 	}
 	addToSite("")
-	stderr, terminate := startRepeating(t, l, "--metrics-listen", "127.0.0.1:0")
-	stderr.waitForText(t, "/metrics")
-	url := regexp.MustCompile(`http://\S+`).FindString(stderr.String())
+	log, terminate := startRepeating(t, l, "--metrics-listen", "127.0.0.1:0")
+	log.waitForText(t, "/metrics")
+	url := regexp.MustCompile(`http://\S+`).FindString(log.String())
 	waitForMetric := func(pattern string) {
 		require.Eventually(t, func() bool {
 			response, err := http.Get(url)
@@ -87,13 +87,13 @@ func TestEveryReloadsTheSiteFileAndServesMetrics(t *testing.T) {
 			defer response.Body.Close()
 			text, _ := io.ReadAll(response.Body)
 			return regexp.MustCompile(pattern).Match(text)
-		}, waitTimeout, 10*time.Millisecond, "%s\n%s", pattern, stderr)
+		}, waitTimeout, 10*time.Millisecond, "%s\n%s", pattern, log)
 	}
 	waitForMetric(`lifecycle_timer_last_call_failed\S+ 0`)
 
 	addToSite("misspelled: true\n")
 	waitForMetric(`lifecycle_timer_last_call_failed\S+ 1`)
-	stderr.waitForText(t, "misspelled")
+	log.waitForText(t, "misspelled")
 
 	addToSite("")
 	waitForMetric(`lifecycle_timer_last_call_failed\S+ 0`)
@@ -120,19 +120,19 @@ func TestSIGTERMMakesAPodUncordonItsNode(t *testing.T) {
 		}
 		return nil
 	}, nil)
-	stderr, terminate := startRepeating(t, l, "--pod", own.Ref().String())
-	require.Eventually(t, func() bool { return isClosed(draining) }, waitTimeout, time.Millisecond, stderr)
+	log, terminate := startRepeating(t, l, "--pod", own.Ref().String())
+	require.Eventually(t, func() bool { return isClosed(draining) }, waitTimeout, time.Millisecond, log)
 
 	go func() {
 		defer close(released)
-		for !strings.Contains(stderr.String(), "Stopping") && t.Context().Err() == nil {
+		for !strings.Contains(log.String(), "Stopping") && t.Context().Err() == nil {
 			time.Sleep(time.Millisecond)
 		}
 	}()
 	code := terminate()
 
 	require.Equal(t, exitOK, code)
-	require.Contains(t, stderr.String(), "reboot canceled")
+	require.Contains(t, log.String(), "reboot canceled")
 	require.Equal(t, 1, l.Cluster().Machine("worker2").BootCount())
 	l.Cluster().AssertInService(t)
 }
