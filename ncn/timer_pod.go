@@ -21,16 +21,16 @@ const WaitingLabel = "lifecycle.ncnkit.io/waiting"
 // the pod. The pod's node replaces Site.LocalNode.
 //
 // If that node needs the work, and a schedulable node does not, RunInPod starts no job. It sets
-// [WaitingLabel] on the nodes that need the work, and deletes the pod: see [TimerResult].PodIsEnding.
-// Give the pod a preferred node affinity against that label. If all schedulable nodes need the work,
-// the others go first. The only schedulable node is always deferred.
+// [WaitingLabel] on the nodes that need the work, deletes the pod, and reports PodIsEnding. Give
+// the pod a preferred node affinity against that label. If all schedulable nodes need the work, the
+// others go first. The only schedulable node is always deferred.
 //
 // Pass [lifecycle.WithWindDown] for SIGTERM, and give the pod a grace period that covers a reboot.
 // RunInPod then finishes a reboot that has begun, and cancels its job, which uncordons a drained
 // node. The successor waits for that.
 //
-// Errors: those of Run, NotFound (there is no such pod), and Invalid for [lifecycle.WithStop], which
-// would abandon a reboot.
+// Errors: those of Run, NotFound (there is no such pod), and Invalid for [lifecycle.WithStop],
+// which would abandon a reboot.
 func (t Timer) RunInPod(ctx context.Context, pod kube.PodRef, opts ...lifecycle.Option) (TimerResult, error) {
 	c, err := t.newCall(ctx, opts)
 	if err != nil {
@@ -41,6 +41,7 @@ func (t Timer) RunInPod(ctx context.Context, pod kube.PodRef, opts ...lifecycle.
 		return TimerResult{}, wrapRefusal(err, "")
 	}
 	if c.result.WindowClosed {
+		t.beforeJob = func(context.Context, batch) error { return errNothingToDo } // it may open now
 		return t.Run(ctx, opts...)
 	}
 
