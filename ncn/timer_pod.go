@@ -11,6 +11,7 @@ import (
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn/internal/gate"
 )
 
 // WaitingLabel marks the nodes that the successor of a pod should avoid: see [Timer.RunInPod]. The
@@ -171,7 +172,7 @@ func (p *podCall) hasFreeNode(ctx context.Context, waiting []string) (bool, erro
 	nodes, err := p.site.Kube.Nodes(ctx)
 	return slices.ContainsFunc(nodes, func(n kube.Node) bool {
 		isReady, _ := n.Ready()
-		isTainted := slices.ContainsFunc(n.Taints, func(t kube.Taint) bool { return t.Effect != "PreferNoSchedule" })
+		isTainted := slices.ContainsFunc(n.Taints, gate.KeepsPodsAwayForGood) // a cordon's taint outlasts it
 		return isReady && !n.Unschedulable && !isTainted && !slices.Contains(waiting, n.Name)
 	}), err
 }

@@ -74,7 +74,7 @@ func (c *unattendedCmd) runRepeatedly(ctx context.Context, a *app, s *sitefile.S
 	}
 	for !a.isSignaled.Load() {
 		if lifecycle.KindOf(err) == lifecycle.Deferred {
-			a.printNotice("Deferred: " + formatCause(err, ""))
+			a.printNotice(formatCause(err, ""))
 		} else {
 			a.printFailure(ctx, err)
 		}

@@ -15,9 +15,11 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/lab"
 	"github.com/ncnkit/lifecycle/fakes/memkube"
+	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/kube"
 )
 
@@ -132,7 +134,10 @@ func TestSIGTERMMakesAPodUncordonItsNode(t *testing.T) {
 	code := terminate()
 
 	require.Equal(t, exitOK, code)
-	require.Contains(t, log.String(), "reboot canceled")
+	jobs, err := loadSite(t, l).Jobs().List(t.Context(), job.Filter{})
+	require.NoError(t, err)
+	require.Len(t, jobs, 1)
+	require.Equal(t, lifecycle.StateCanceled, jobs[0].State)
 	require.Equal(t, 1, l.Cluster().Machine("worker2").BootCount())
 	l.Cluster().AssertInService(t)
 }

@@ -165,6 +165,20 @@ func TestTimerWhosePodIsPutBackWorksOnTheOtherNodes(t *testing.T) {
 	})
 }
 
+func TestTimerInAPodDoesNotWaitForTheTaintOfAnEndedCordon(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := newPodCluster(t, 2, "worker1")
+		cluster.k8s.ChangeNode("worker2", func(n *kube.Node) { // the node controller removes it later
+			n.Taints = append(n.Taints, kube.Taint{Key: "node.kubernetes.io/unschedulable", Effect: "NoSchedule"})
+		})
+
+		result, err := cluster.run()
+
+		require.NoError(t, err)
+		require.True(t, result.PodIsEnding)
+	})
+}
+
 func TestDeletedPodKeepsTheLabelsForItsSuccessor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := newPodCluster(t, 3, "worker1")
