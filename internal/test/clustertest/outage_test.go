@@ -23,7 +23,7 @@ func (c *cluster) runOutageScenarios(t *testing.T, web *probe) {
 
 // kubectl runs a command as the administrator, and returns its output.
 func (c *cluster) kubectl(t *testing.T, input, args string) string {
-	return c.runProgram(t, input, *images+"/kubectl", append(strings.Fields(args), "--kubeconfig=admin.conf")...)
+	return c.runProgram(t, input, *images+"/kubectl", strings.Fields("--kubeconfig=admin.conf "+args)...)
 }
 
 func (c *cluster) rebootBesideACronJob(t *testing.T) {
