@@ -24,7 +24,8 @@ const WaitingLabel = "lifecycle.ncnkit.io/waiting"
 // If that node needs the work, and a schedulable node does not, RunInPod starts no job. It sets
 // [WaitingLabel] on the nodes that need the work, deletes the pod, and reports PodIsEnding. Give
 // the pod a preferred node affinity against that label. If all schedulable nodes need the work, the
-// others go first. The only schedulable node is always deferred.
+// others go first. The only schedulable node is always deferred, and the pod stays while its
+// journal has an open job.
 //
 // Pass [lifecycle.WithWindDown] for SIGTERM, and give the pod a grace period that covers a reboot.
 // RunInPod then finishes a reboot that has begun, and cancels its job, which uncordons a drained
@@ -132,8 +133,8 @@ func (p *podCall) isWindingDown(other kube.Pod) bool {
 	return isSibling && !other.IsFinished() && p.site.currentTime().Before(other.Deleting.Add(other.GracePeriod))
 }
 
-// chooseWhetherToLeave implements Timer.beforeJob, so no job is open and nothing blocks the timer.
-// Leaving before the job lets the job's canary protect this node too.
+// chooseWhetherToLeave implements Timer.beforeJob, so nothing blocks the timer. Leaving before the
+// job lets the job's canary protect this node too.
 func (p *podCall) chooseWhetherToLeave(ctx context.Context, b batch) error {
 	own, isWaiting := b.timer.Deferred[p.pod.Node]
 	if !isWaiting {
@@ -149,8 +150,8 @@ func (p *podCall) chooseWhetherToLeave(ctx context.Context, b batch) error {
 	if p.hasJustMoved {
 		return nil
 	}
-	hasFreeNode, err := p.hasFreeNode(ctx, b.spec.Hosts)
-	if !hasFreeNode {
+	canLeave, err := p.canLeave(ctx, b.spec.Hosts)
+	if !canLeave {
 		return err
 	}
 	p.nodesToAvoid = b.spec.Hosts
@@ -165,10 +166,15 @@ func (p *podCall) isRefusedForOwnPod(d deferral) bool {
 	return ok && slices.Contains(refusal.Pods, p.pod.Ref())
 }
 
-// hasFreeNode reports whether a node that is not waiting accepts ordinary pods.
-func (p *podCall) hasFreeNode(ctx context.Context, waiting []string) (bool, error) {
+// canLeave reports whether a node that is not waiting accepts ordinary pods, and no open job, such
+// as an operator's, would be lost with the journal.
+func (p *podCall) canLeave(ctx context.Context, waiting []string) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
+	if open, err := p.jobs.List(ctx, job.Filter{Open: true}); err != nil || len(open) > 0 {
+		return false, err
+	}
+
 	nodes, err := p.site.Kube.Nodes(ctx)
 	return slices.ContainsFunc(nodes, func(n kube.Node) bool {
 		isReady, _ := n.Ready()
@@ -182,8 +188,8 @@ func (p *podCall) isReadyToLeave(ctx context.Context, r TimerResult) bool {
 	if len(r.Jobs) == 0 || len(r.Waiting) != 1 || r.Waiting[0].Node != p.pod.Node || p.hasJustMoved {
 		return false
 	}
-	hasFreeNode, _ := p.hasFreeNode(ctx, []string{p.pod.Node}) // after an error, the deferral is reported
-	return hasFreeNode
+	canLeave, _ := p.canLeave(ctx, []string{p.pod.Node}) // after an error, the deferral is reported
+	return canLeave
 }
 
 func (p *podCall) leave(ctx context.Context) error {

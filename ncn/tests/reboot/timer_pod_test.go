@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -162,6 +163,25 @@ func TestTimerWhosePodIsPutBackWorksOnTheOtherNodes(t *testing.T) {
 		require.ErrorIs(t, err, lifecycle.Deferred)
 		require.False(t, result.PodIsEnding)
 		require.Equal(t, []string{"worker2"}, cluster.listRebooted())
+	})
+}
+
+func TestTimerInAPodStaysWhileItsJournalHasAnOpenJob(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := newPodCluster(t, 3, "worker1")
+		jobs := job.New(cluster.timer.Site.Journal, job.Define(ncn.Definition(cluster.timer.Site)))
+		id, err := jobs.Submit(t.Context(), ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"worker3"}})
+		require.NoError(t, err)
+
+		result, err := cluster.run()
+
+		require.False(t, result.PodIsEnding)
+		require.ErrorIs(t, err, lifecycle.Deferred)
+
+		require.NoError(t, jobs.Execute(t.Context(), id))
+		result, err = cluster.run()
+		require.NoError(t, err)
+		require.True(t, result.PodIsEnding)
 	})
 }
 
