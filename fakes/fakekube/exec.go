@@ -42,7 +42,7 @@ func (h *Handler) handleExec(w http.ResponseWriter, req *request) error {
 	quiet := klog.NewContext(req.http.Context(), klog.Logger{}) // the library logs an error for each Close
 	_, streams, err := conn.Open(hijackableWriter{w}, req.http.WithContext(quiet))
 	if err != nil {
-		return nil //nolint:nilerr // the library has refused the handshake
+		return nil // the library has refused the handshake
 	}
 	hangUp := func() {
 		conn.SetWriteDeadline(0) // the client may have stopped reading

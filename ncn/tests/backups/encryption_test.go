@@ -207,6 +207,6 @@ func TestFileThatIsCreatedAfterAnEmptyEncryptedBackupKeepsTheNodeIntact(t *testi
 		require.Equal(t, rig.NeverReinstalled, n.Machine.Generation())
 
 		require.NoError(t, n.Rebuild())
-		require.Equal(t, "new", string(rig.ReadFile(t, n.Cluster, n.Node, rig.CustomFile)))
+		require.Equal(t, "new", rig.ReadFile(t, n.Cluster, n.Node, rig.CustomFile))
 	})
 }
