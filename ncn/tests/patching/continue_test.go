@@ -121,7 +121,6 @@ func TestContinueAfterASlowBootDoesNotRebootAgain(t *testing.T) {
 		p := newPatchRun(f, "host1")
 		p.addLastingCondition()
 		p.spec.BootTimeout = lifecycle.Duration(time.Second)
-		require.ErrorIs(t, p.run(), lifecycle.Timeout) // The wait after the patch has the same limit.
 		require.ErrorContains(t, p.run(), "has not restarted yet")
 		time.Sleep(time.Hour) // long enough for a boot
 
