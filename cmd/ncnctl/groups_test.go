@@ -34,12 +34,14 @@ func TestSelectionByGroupAndExclusion(t *testing.T) {
 			args:     []string{"unattended", "reboot", "--group", "db, web", "--exclude", "host[1-2]"},
 			rebooted: []string{"host3"},
 		},
-		"a misspelled group":  {args: []string{"reboot", "--group", "wep"}, refusal: `did you mean "web"?`},
-		"a misspelled node":   {args: []string{"reboot", "--all", "--exclude", "hots1"}, refusal: "no such node"},
-		"an unset variable":   {args: []string{"reboot", "--all", "--group", ""}, refusal: "not a list of groups"},
-		"only an exclusion":   {args: []string{"reboot", "--exclude", "host1"}, refusal: "name the nodes"},
-		"a node and a group":  {args: []string{"reboot", "host1", "--group", "db"}, refusal: "but not both"},
-		"a canary for groups": {args: []string{"reboot", "--all", "--canary", "1"}, refusal: "several groups"},
+		"a misspelled group": {args: []string{"reboot", "--group", "wep"}, refusal: `did you mean "web"?`},
+		"a misspelled node":  {args: []string{"reboot", "--all", "--exclude", "hots1"}, refusal: "no such node"},
+		"an unset variable":  {args: []string{"reboot", "--all", "--group", ""}, refusal: "not a list of groups"},
+		"only an exclusion":  {args: []string{"reboot", "--exclude", "host1"}, refusal: "name the nodes"},
+		"a node and a group": {args: []string{"reboot", "host1", "--group", "db"}, refusal: "but not both"},
+		"a canary for groups": {
+			args: []string{"reboot", "--all", "--canary", "1"}, rebooted: []string{"host1", "host2", "host3"},
+		},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {

@@ -24,7 +24,6 @@ func (s Status) Estimate(now time.Time) (e Estimate) {
 	if err != nil || len(usual) == 0 || cmp.Or(state.Paused, state.Halted, state.Canceled) != "" {
 		return e
 	}
-	dec.replaceCanaries(state.Hosts)
 	dec.countHosts(state)
 	c := &dec.counts
 

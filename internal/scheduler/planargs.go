@@ -101,7 +101,7 @@ func (a planArgs) toPlanRecord(id string) (*journal.PlanRecord, error) {
 }
 
 func (a planArgs) initialState() State {
-	s := State{Hosts: make([]HostState, len(a.Hosts))}
+	s := State{Hosts: make([]HostState, len(a.Hosts)), canaryPerGroup: a.Policy.CanaryPerGroup}
 	for i, h := range a.Hosts {
 		s.Hosts[i].Host = h
 		if len(a.Groups) > 0 {

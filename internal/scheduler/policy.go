@@ -18,26 +18,6 @@ func parseWindows(p rollout.Policy) (windows timewindow.Set, err error) {
 	return windows, nil
 }
 
-// assignWaves returns the wave of each of n hosts, from 0. Canaries, if any, are the first wave.
-func assignWaves(p rollout.Policy, n int) []int {
-	out := make([]int, n)
-	wave, next := 0, 0
-	fill := func(size int) {
-		for end := min(n, next+max(1, size)); next < end; next++ {
-			out[next] = wave
-		}
-		wave++
-	}
-
-	if p.Canary > 0 {
-		fill(p.Canary)
-	}
-	for next < n {
-		fill(waveSize(p, n))
-	}
-	return out
-}
-
 // waveSize returns the size of each wave after the canaries, in a rollout of n hosts.
 func waveSize(p rollout.Policy, n int) int {
 	switch {

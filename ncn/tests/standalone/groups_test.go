@@ -459,14 +459,6 @@ func TestMistakesWithGroups(t *testing.T) {
 		},
 		"zone by zone":     {func(s *shop) { s.spec.Policy.Serial = true }, "remove the limits by zone"},
 		"a limit per zone": {func(s *shop) { s.spec.Policy.MaxPerGroup = 1 }, "remove the limits by zone"},
-		"a canary":         {func(s *shop) { s.spec.Policy.Canary = 1 }, "run one job for each group"},
-		"a canary for groups without rules": {
-			func(s *shop) {
-				s.Site.Groups = map[string]ncn.Group{"db": {}, "web": {}}
-				s.spec.Policy.Canary = 1
-			},
-			"run one job for each group",
-		},
 	}
 	for name, tt := range tests {
 		inShop(t, name, func(t *testing.T, s *shop) {
