@@ -91,6 +91,9 @@ func (c *Cluster) callHandler(
 	m *Machine, call *Call, cmd lifecycle.Command, stdin io.Reader, stdout, stderr io.Writer,
 ) error {
 	f := c.commands[cmd.Name]
+	if f == nil && slices.Contains([]string{"action.patch.list", "action.patch.download", "action.patch.install"}, cmd.Name) {
+		f = simulatePatchScript
+	}
 	if f == nil {
 		fmt.Fprintf(stderr, "sh: %s: unknown command in the fake cluster; add it with Cluster.HandleCommand\n",
 			cmd.Name)

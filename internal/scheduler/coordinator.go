@@ -46,6 +46,8 @@ type coordinator struct {
 	failures map[int]error // errors of the hosts that failed in this process
 	results  chan hostResult
 
+	preparations *preparations
+
 	stopCause    error           // why the rollout stopped; nil while it runs
 	stopHosts    chan struct{}   // closed to interrupt the hosts at their next safe point
 	windDownWake <-chan struct{} // WindDown, or nil once it has woken the coordinator
@@ -144,6 +146,8 @@ func (c *coordinator) runHosts(ctx context.Context) (lifecycle.State, error) {
 	c.blockers = c.newBlockers(ctx, "")
 	defer c.blockers.Close()
 	defer c.giveUpTurn(ctx)
+	c.preparations = newPreparations(ctx)
+	defer c.preparations.stop()
 
 	state := lifecycle.StateOpen
 	for state == lifecycle.StateOpen && c.stopCause == nil {
@@ -198,6 +202,7 @@ func (c *coordinator) decideAndWait(ctx context.Context) lifecycle.State {
 		}
 	}
 
+	c.prepareNextHosts()
 	c.reportBlockReasons(next.Reasons)
 	c.recordBlockReasons(next.Reasons)
 	c.waitForEvent(ctx, next.WaitUntil)

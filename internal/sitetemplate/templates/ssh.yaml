@@ -32,7 +32,7 @@ ssh:
 #timeouts: {boot: 30m, services: 20m, minReady: 60s}
 
 # Your own changes. These two take a host out of a load balancer, and put it back when it is healthy.
-# For actions that install updates with apt or dnf, see examples/patch-run.
+# The action patch is built in: ncnctl maintain --all --action patch --reboot-if reboot-required
 #actions:
 #  - {name: leave, phase: before-disruption, applies: always, host: controller, run: 'my-balancer disable "$NODE"'}
 #  - {name: rejoin, phase: returned, applies: always, host: controller, run: 'my-balancer enable "$NODE"'}

@@ -100,7 +100,7 @@ func (f *fleet) stopAtAFailedDatabase(t *testing.T) {
 	out := f.waitForFailure(t, f.startNcnctl(t, command))
 	f.waitForFailure(t, f.startNcnctl(t, command))
 
-	require.Contains(t, out, "action-patch: failed")
+	require.Contains(t, out, "action-patch/install: failed")
 	require.Equal(t, []string{"pg1", "pg2"}, f.listPatchRuns(t))
 	require.Empty(t, listReboots())
 	require.Equal(t, []string{"host1", "host2", "host3"}, f.listServing(t))
@@ -137,26 +137,10 @@ func (f *fleet) patchWithDnf(t *testing.T) {
 	})
 
 	runOrStop(t, "mirror down", func(t *testing.T) {
-		out := f.waitForFailure(t, f.startNcnctl(t, command+" --action download"))
+		out := f.waitForFailure(t, f.startNcnctl(t, command))
 
-		require.Contains(t, out, "action-download: failed")
-
-		out = f.waitForFailure(t, f.startNcnctl(t, "continue pg1 --confirm pg1 --waive download=test"))
-
-		require.Contains(t, out, "action-patch: failed")
-
-		f.startMirror(t, mirrorAddr, "")
-		f.runNcnctl(t, "continue pg1 --confirm pg1")
-	})
-
-	runOrStop(t, "download", func(t *testing.T) {
-		f.startMirror(t, mirrorAddr, "")
-		f.publishRPM(t, 3)
-
-		f.runNcnctl(t, "maintain pg1 --confirm pg1 --action download")
-
-		require.Equal(t, "2", f.runOn(t, pg1, printVersion))
-		require.Contains(t, f.runOn(t, pg1, "sudo find /var/cache/dnf -name '*.rpm'"), "shop-3-1")
+		require.Contains(t, out, "Failed to download metadata")
+		require.Empty(t, f.listLocked(t))
 	})
 }
 
