@@ -152,7 +152,7 @@ func TestLoginThatDoesNotStartTheScriptIsRefused(t *testing.T) {
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			s := serveProfile(t, tt.profile)
-			r := s.newRunner(t, func(c *sshrun.Config) { c.Sudo = tt.sudo })
+			r := s.newRunner(t, func(c *sshrun.Config) { c.User, c.Sudo = "ops", tt.sudo })
 			touch := "touch " + filepath.Join(t.TempDir(), "trace")
 			var streamed bytes.Buffer
 			cmd := newCommand(touch, touch) // neither the script nor its argument may run

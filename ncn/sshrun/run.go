@@ -43,7 +43,7 @@ import (
 // is not sent a signal. If it keeps running, its connection accepts no new commands and is closed
 // once the other commands on it have finished. A blocked Read from cmd.Stdin may outlive Run, but
 // no new Read is started.
-func (r *Runner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
+func (r *Runner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (_ lifecycle.Result, err error) {
 	p, err := r.peerFromNode(ctx, node)
 	if err != nil {
 		return lifecycle.Result{}, err
@@ -64,6 +64,15 @@ func (r *Runner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Com
 	s, err := r.openSession(ctx, p, keyOverride{pins: pins, acceptUnknown: cmd.AcceptUnknownHost})
 	if err != nil {
 		return lifecycle.Result{}, err
+	}
+	if s.usesSudo() && r.cfg.SudoPassword != nil && !cmd.AcceptUnknownHost {
+		if s.sudo, err = r.beginSudo(ctx, p); err != nil {
+			s.closeUnused()
+			return lifecycle.Result{}, err
+		}
+	}
+	if s.sudo != nil {
+		defer func() { err = s.sudo.end(err) }()
 	}
 	if cmd.Fenced {
 		if err := lifecycle.CheckLease(ctx); err != nil {

@@ -796,7 +796,9 @@ func (b blockingReader) Read([]byte) (int, error) { <-b.ctx.Done(); return 0, io
 func TestSudoRunsTheWholeScriptWithItsInput(t *testing.T) {
 	s := serveProfile(t, `sudo() { [ "$1" = -n ] && shift 2 && AS=root "$@"; }; eval "$1"`)
 
-	out, err := s.newRunner(t, func(c *sshrun.Config) { c.Sudo = true }).Run(t.Context(), s.asNode(), lifecycle.Command{
+	r := s.newRunner(t, func(c *sshrun.Config) { c.User, c.Sudo = "ops", true })
+
+	out, err := r.Run(t.Context(), s.asNode(), lifecycle.Command{
 		Name: "test", Script: "IFS= read -r arg\necho \"$AS's $arg\"; cat",
 		Args: []string{"$(id)"}, Stdin: strings.NewReader("\x00rest"),
 	})
