@@ -54,6 +54,13 @@ func (r *Runner) applyConfigFile(ctx context.Context, p *peer, addressHasPort bo
 // lookUpPeer returns the settings for the peer's name if they say where the host is. Otherwise it
 // returns those for its address, overridden by any that are specific to the name.
 func (r *Runner) lookUpPeer(ctx context.Context, p peer) (hostSettings, error) {
+	if r.cfg.HostArgs != nil {
+		args, err := r.cfg.HostArgs(ctx, p.name)
+		if err != nil {
+			return nil, err
+		}
+		return r.lookUpHost(ctx, p.host, p.port, args...)
+	}
 	byName, err := r.lookUpHost(ctx, p.name, p.port)
 	if err != nil {
 		return nil, err
@@ -115,7 +122,7 @@ func (r *Runner) explicitHostName(ctx context.Context, name string) string {
 
 // lookUpHost returns the settings for one name or address. It passes ssh the Config fields that
 // take precedence, so that `Match user` sees them.
-func (r *Runner) lookUpHost(ctx context.Context, host, port string) (hostSettings, error) {
+func (r *Runner) lookUpHost(ctx context.Context, host, port string, more ...string) (hostSettings, error) {
 	var args []string
 	if r.cfg.ConfigFile != filepath.Join(localAccount().HomeDir, ".ssh", "config") {
 		args = append(args, "-F", r.cfg.ConfigFile) // hides /etc/ssh/ssh_config
@@ -129,7 +136,7 @@ func (r *Runner) lookUpHost(ctx context.Context, host, port string) (hostSetting
 	if r.cfg.KeyFile != "" || r.cfg.Credentials != nil || r.cfg.Signers != nil {
 		args = append(args, "-oIdentityFile=none") // like -i, turns off the default keys
 	}
-	return r.askSSH(ctx, "", append(args, "--", host)...)
+	return r.askSSH(ctx, "", slices.Concat(args, more, []string{"--", host})...)
 }
 
 // askSSH returns the output of `ssh -G`, which it caches by args. Failures are not cached.
