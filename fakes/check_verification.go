@@ -85,6 +85,9 @@ type executorID struct {
 func executorOf(by lifecycle.Execution) executorID { return executorID{by.Run, by.Epoch} }
 
 func (h siteHook) command() string {
+	if h.BuiltIn {
+		return patchInstallCommand
+	}
 	if h.Phase != "" {
 		return "action." + h.Name
 	}

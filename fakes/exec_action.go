@@ -53,7 +53,7 @@ func (m *Machine) runActionScript(script CommandFunc, args []string, stdin io.Re
 }
 
 // printActionStatus simulates ncn/internal/script/status.sh.
-func (m *Machine) printActionStatus(dir, key string, stdout io.Writer) {
+func (m *Machine) printActionStatus(dir, key, tailBytes string, stdout io.Writer) {
 	running := false
 	for _, name := range m.filesUnder(dir) {
 		hasStartedInThisBoot := path.Base(name) == "started" && string(m.files[name].Data) == m.bootID
@@ -74,5 +74,6 @@ func (m *Machine) printActionStatus(dir, key string, stdout io.Writer) {
 	hasRebooted := last > 0 && read(last, "started") != m.bootID
 	fmt.Fprintln(stdout, running, last, cmp.Or(read(last, "status"), "-1"), hasRebooted)
 	output := read(last, "output")
-	fmt.Fprint(stdout, output[max(0, len(output)-4097):])
+	tail, _ := strconv.Atoi(tailBytes)
+	fmt.Fprint(stdout, output[max(0, len(output)-tail):])
 }

@@ -91,7 +91,7 @@ func (c *Cluster) callHandler(
 	m *Machine, call *Call, cmd lifecycle.Command, stdin io.Reader, stdout, stderr io.Writer,
 ) error {
 	f := c.commands[cmd.Name]
-	if f == nil && slices.Contains([]string{"action.patch.list", "action.patch.download", "action.patch.install"}, cmd.Name) {
+	if f == nil && slices.Contains(patchCommands, cmd.Name) {
 		f = simulatePatchScript
 	}
 	if f == nil {

@@ -169,6 +169,8 @@ type Record struct {
 	// SuggestedLimit, in a rollout's wait and halt records, is the MaxUnavailable that would let a
 	// host start.
 	SuggestedLimit int `json:"suggestedLimit,omitempty"`
+	// Packages, in a rollout's result record for a host, covers all of the host's attempts so far.
+	Packages *Packages `json:"packages,omitempty"`
 }
 
 // PlanRecord is the stored form of a [lifecycle.Plan].

@@ -181,6 +181,9 @@ func (a *app) listActionOrCheckNames(flag string) []string {
 	for _, action := range s.NCN.Actions {
 		names["action"] = append(names["action"], action.Name)
 	}
+	if s.NCN.Platform.Boot == nil && !slices.Contains(names["action"], ncn.Patch) {
+		names["action"] = append(names["action"], ncn.Patch)
+	}
 	for _, check := range s.NCN.Checks {
 		names["check"] = append(names["check"], check.Name)
 	}

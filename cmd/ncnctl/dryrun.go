@@ -32,7 +32,9 @@ func (a *app) printDryRun(r jobReview) error {
 // printDryRunSummary prints a dry run as text. verdict is the error with which the command ends.
 func (a *app) printDryRunSummary(r jobReview, verdict error) {
 	w := a.stdout
+	details := ncn.PreviewDetailsOf(r.Preview)
 	if r.skipsAllNodes() && verdict == nil {
+		printPackages(w, details)
 		w.printf("%s", describeNoWork(r.Job.Operation))
 		return
 	}
@@ -49,10 +51,14 @@ func (a *app) printDryRunSummary(r jobReview, verdict error) {
 		return
 	}
 	w.printBlankLine()
+	unchanged := "Nothing was changed."
+	if len(nodesWithPackages(details)) > 0 {
+		unchanged = "Nothing but the package lists was changed."
+	}
 	if a.Verbose {
-		w.printParagraph("Nothing was changed. No blockers were found.")
+		w.printParagraph("%s No blockers were found.", unchanged)
 	} else {
-		w.printParagraph("Nothing was changed. No blockers were found. Use --verbose for details.")
+		w.printParagraph("%s No blockers were found. Use --verbose for details.", unchanged)
 	}
 }
 

@@ -202,6 +202,9 @@ func (sh *shell) sandboxBuiltinCommand(ctx context.Context, args []string) ([]st
 		}
 		return []string{"eval", strings.Join(args, " ")}, nil
 	case "eval":
+		if len(args) == 2 && strings.Contains(args[1], patchScript()) {
+			return []string{patchCommand}, nil
+		}
 		text, err := sandboxEvalText(strings.Join(args[1:], " "))
 		if err != nil {
 			return []string{refusedCommand, name, err.Error()}, nil //nolint:nilerr // refusedCommand prints the error
@@ -244,6 +247,10 @@ func (sh *shell) execCommand(ctx context.Context, args []string) error {
 	if args[0] == refusedCommand {
 		_, _ = fmt.Fprintf(hc.Stderr, "sh: %s: %s\n", args[1], args[2])
 		return interp.ExitStatus(127)
+	}
+
+	if args[0] == patchCommand {
+		return sh.simulatePatchScript(inv)
 	}
 
 	inv.name = strings.TrimPrefix(args[0], "\x00")

@@ -68,6 +68,7 @@ func (l *Lab) newControlHandler() http.Handler {
 
 	const nodes = `{"nodes":["worker1"]}`
 	mux.HandleFunc("POST /lab/need-reboot", handleJSON(nodes, l.requireReboot))
+	mux.HandleFunc("POST /lab/updates", handleJSON(`{"nodes":["worker1"],"pending":["openssl"]}`, l.offerUpdates))
 	mux.HandleFunc("POST /lab/crash", handleJSON(nodes, l.cutPower))
 	return mux
 }

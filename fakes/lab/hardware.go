@@ -101,6 +101,30 @@ func (l *Lab) requireReboot(list nodeList) error {
 	return err
 }
 
+// updatesRequest replaces what the repositories offer to some nodes: see [fakes.Updates].
+type updatesRequest struct {
+	nodeList
+	Pending     []string `json:"pending"`
+	Held        []string `json:"held"`
+	NeedsReboot bool     `json:"needsReboot"`
+	MirrorDown  bool     `json:"mirrorDown"`
+}
+
+func (l *Lab) offerUpdates(u updatesRequest) error {
+	machines, err := l.findMachines(u.nodeList)
+	for _, m := range machines {
+		m.SetUpdates(fakes.Updates{Pending: u.Pending, Held: u.Held, NeedsReboot: u.NeedsReboot, MirrorDown: u.MirrorDown})
+	}
+	return err
+}
+
+// offerSampleUpdate gives the built-in action patch something to do in a new lab.
+func (l *Lab) offerSampleUpdate() {
+	for _, m := range l.cluster.Machines() {
+		m.SetUpdates(fakes.Updates{Pending: []string{"openssl"}})
+	}
+}
+
 func (l *Lab) cutPower(list nodeList) error {
 	machines, err := l.findMachines(list)
 	for _, m := range machines {

@@ -82,6 +82,7 @@ func (l *Lab) createKubeadmCluster(layout fakes.Layout) (err error) {
 	}
 
 	l.cluster = fakes.New(layout)
+	l.offerSampleUpdate()
 	for i, n := range layout.Nodes {
 		if err := l.checkLoopbackHas(n.Addr); err != nil {
 			return err

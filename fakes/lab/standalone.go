@@ -26,6 +26,7 @@ func (c *Config) validateStandalone() error {
 func (l *Lab) createStandaloneHosts(layout fakes.Layout) (err error) {
 	layout.Standalone = l.cfg.Standalone
 	l.cluster = fakes.New(layout)
+	l.offerSampleUpdate()
 	for _, m := range l.cluster.Machines() {
 		if err := putSiteName(m); err != nil {
 			return err

@@ -139,12 +139,14 @@ func (e *executor) recordInterruptedStepOutcome(ctx context.Context, s lifecycle
 		Message: "the step had started but had not taken effect when the run was canceled",
 	}
 
+	e.stepData.Store(json.RawMessage(nil))
 	done, checkErr := e.awaitLateEffect(ctx, s)
 	switch {
 	case checkErr != nil && ctx.Err() != nil:
 		return stopError{checkErr}
 	case checkErr == nil && done:
 		rec = journal.Record{Type: journal.RecordResult, Step: s.ID, Outcome: lifecycle.OutcomeUnchanged}
+		rec.Data = e.stepData.Load().(json.RawMessage)
 	case checkErr != nil && s.Effect == lifecycle.OneShot:
 		checkErr = fmt.Errorf("%w; %w", checkErr, lifecycle.ErrNeedsAttention)
 		rec.Kind = lifecycle.Unknown

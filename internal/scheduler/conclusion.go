@@ -1,6 +1,7 @@
 package scheduler
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -53,8 +54,10 @@ func (c *coordinator) applyConclusion(ctx context.Context, run journal.Status, r
 		return false
 	}
 
+	h := &c.state.Hosts[c.index[rec.Step]]
+	conclusion.Packages = cmp.Or(conclusion.Packages, h.Packages)
 	amendResult(rec, conclusion)
-	switch h := &c.state.Hosts[c.index[rec.Step]]; {
+	switch {
 	case conclusion.Rebooted:
 		rec.Data = json.RawMessage(hostRebooted)
 	case conclusion.MayReboot && !h.endsIdle(*rec):
@@ -73,10 +76,11 @@ func amendResult(rec *journal.Record, conclusion rollout.Conclusion) {
 		rec.Kind = lifecycle.Deferred
 		rec.Message = conclusion.Deferred
 	}
-	if conclusion.Note != "" && rec.Message != "" {
-		rec.Message += "; "
+	appendNote(rec, conclusion.Note)
+	rec.Packages = conclusion.Packages
+	if rec.Packages != nil && rec.Outcome == lifecycle.OutcomeDone {
+		appendNote(rec, "packages: "+rec.Packages.String())
 	}
-	rec.Message += conclusion.Note
 
 	if conclusion.Permanent {
 		markPermanent(rec)
@@ -90,6 +94,13 @@ func amendResult(rec *journal.Record, conclusion rollout.Conclusion) {
 	if conclusion.Skipped && rec.Outcome == lifecycle.OutcomeDone {
 		rec.Outcome = lifecycle.OutcomeSkipped
 	}
+}
+
+func appendNote(rec *journal.Record, note string) {
+	if note != "" && rec.Message != "" {
+		rec.Message += "; "
+	}
+	rec.Message += note
 }
 
 // progress returns the state for a hook. The result is valid until the next call.

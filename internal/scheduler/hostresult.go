@@ -1,6 +1,7 @@
 package scheduler
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -190,6 +191,7 @@ func (h *HostState) markEnded(rec journal.Record, now time.Time) {
 	h.Idle = h.endsIdle(rec)
 	h.hasNotTestedChange = h.Idle && verdict == hostIdle
 	h.Rebooted = h.Rebooted || verdict == hostRebooted
+	h.Packages = cmp.Or(rec.Packages, h.Packages)
 	isDone := rec.Outcome == lifecycle.OutcomeDone
 	h.hasSkippedReboot = isDone && !h.Rebooted && verdict == hostNotRebooted
 	if rec.Outcome != lifecycle.OutcomeSkipped && rec.State != lifecycle.StateRefused {

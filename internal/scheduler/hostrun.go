@@ -39,6 +39,7 @@ type hostRun struct {
 	turn    turn // zero for a host that is resumed
 
 	blockers *engine.Blockers // the host's waits outside the steps of its run
+	prepared <-chan struct{}  // closed when Rollout.Prepare has returned; nil if there is no call to wait for
 }
 
 // hostResult is the result of a host's run. An open run is never a failure of its host.
@@ -58,7 +59,7 @@ func (c *coordinator) launchHostRun(ctx context.Context, i int, resume bool) {
 	host := &c.state.Hosts[i]
 	h := &hostRun{
 		coord: c, name: host.Host, id: host.Run, earlier: host.EarlierRuns, rev: host.rev,
-		journal: &hostJournal{Journal: c.Journal, rollout: c.lease},
+		journal: &hostJournal{Journal: c.Journal, rollout: c.lease}, prepared: c.preparations.ended[i],
 	}
 	if c.turn.host == h.name {
 		h.turn = c.turn
@@ -150,7 +151,7 @@ func (h *hostRun) announceRetry(cause error, lastDetail string) (detail string) 
 
 // planAndRun plans and runs the host. again is true if err is a temporary error of the journal.
 func (h *hostRun) planAndRun(ctx context.Context) (again bool, err error) {
-	if err := h.checkMayStart(ctx); err != nil {
+	if err := h.awaitPreparation(ctx); err != nil {
 		return false, err
 	}
 	if err := h.checkUnclaimed(ctx); err != nil {

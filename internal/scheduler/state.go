@@ -256,6 +256,7 @@ func (h *HostState) reset() {
 		Run:             h.Run,
 		EarlierRuns:     h.EarlierRuns,
 		Rebooted:        h.Rebooted,
+		Packages:        h.Packages,
 		skips:           h.skips,
 		MayBeChanged:    h.MayBeChanged,
 		isUnfinished:    h.isUnfinished,

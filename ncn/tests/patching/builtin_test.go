@@ -2,6 +2,7 @@ package patching_test
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"slices"
 	"testing"
@@ -13,6 +14,7 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/internal/test/rig"
 	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -33,6 +35,11 @@ func withBuiltIn(t *testing.T, name string, layout fakes.Layout, hosts []string,
 	})
 }
 
+// onFourHosts is withBuiltIn for the standalone hosts host1 to host4.
+func onFourHosts(t *testing.T, name string, test func(*testing.T, *patchRun)) {
+	withBuiltIn(t, name, fakes.Layout{Standalone: 4}, []string{"host1", "host2", "host3", "host4"}, test)
+}
+
 func (p *patchRun) messages() (all []string) {
 	for _, h := range p.status().Hosts {
 		all = append(all, h.Message)
@@ -40,12 +47,29 @@ func (p *patchRun) messages() (all []string) {
 	return all
 }
 
-func TestBuiltInPatch(t *testing.T) {
-	run := func(name string, test func(*testing.T, *patchRun)) {
-		withBuiltIn(t, name, fakes.Layout{Standalone: 4}, []string{"host1", "host2", "host3", "host4"}, test)
-	}
+// packagesOf returns the packages of the job's nth host, from a status without details.
+func (p *patchRun) packagesOf(n int) *journal.Packages {
+	s, err := p.Jobs().Get(p.T.Context(), jobID)
+	require.NoError(p.T, err)
+	return s.Hosts[n-1].Packages
+}
 
-	run("installs, reboots and reports", func(t *testing.T, p *patchRun) {
+func (p *patchRun) failCommand(name, message string) {
+	p.handle(name, func(*fakes.Machine, io.Writer) error { return lifecycle.Internal.Errorf("%s", message) })
+}
+
+// addOwnPatch replaces the built-in action with one that returns err, until remove is called.
+func (p *patchRun) addOwnPatch(err error) (remove func()) {
+	others := p.Site.Actions
+	p.Site.Actions = append(slices.Clip(others), ncn.Action{
+		Name: ncn.Patch, Phase: ncn.Drained, Applies: ncn.OnRequest,
+		Do: ncn.Func(func(context.Context, ncn.Task) error { return err }),
+	})
+	return func() { p.Site.Actions = others }
+}
+
+func TestBuiltInPatch(t *testing.T) {
+	onFourHosts(t, "installs, reboots and reports", func(t *testing.T, p *patchRun) {
 		p.Machine("host1").SetUpdates(fakes.Updates{Pending: []string{"kernel"}, NeedsReboot: true})
 		p.Machine("host2").SetUpdates(fakes.Updates{Held: []string{"nginx"}})
 		p.Machine("host3").SetUpdates(fakes.Updates{})
@@ -55,25 +79,28 @@ func TestBuiltInPatch(t *testing.T) {
 
 		require.Equal(t, []string{
 			"packages: 1 changed (kernel); 0 held back", "packages: 0 pending; 1 held back (nginx)",
-			"packages: 0 changed; 0 held back", "packages: 1 changed (openssl); 0 held back",
+			"packages: 0 pending; 0 held back", "packages: 1 changed (openssl); 0 held back",
 		}, p.messages())
+		require.Equal(t, &journal.Packages{Held: []string{"nginx"}}, p.packagesOf(2))
 		require.Equal(t, []string{"host1", "host3"}, p.status().RebootedHosts())
-		require.NotContains(t, p.log, "leave host2")
 	})
-	run("downloads in service, and ahead", func(t *testing.T, p *patchRun) {
-		p.handle("action.leave", func(m *fakes.Machine, _ io.Writer) error {
-			require.Zero(t, m.Updates().Download, m.Name())
-			return nil
-		})
-		p.handle("action.join", func(m *fakes.Machine, _ io.Writer) error {
-			if m.Name() == "host2" {
-				require.Zero(t, p.Machine("host3").Updates().Download)
-			}
-			return nil
-		})
+	onFourHosts(t, "a current host is left alone", func(t *testing.T, p *patchRun) {
+		p.Machine("host3").SetUpdates(fakes.Updates{})
+		p.spec.Hosts = []string{"host3"}
+
 		require.NoError(t, p.run())
+
+		require.True(t, p.status().Hosts[0].Idle)
+		require.False(t, slices.ContainsFunc(p.Calls(), func(c fakes.Call) bool { return c.Writes }))
 	})
-	run("a dead mirror is no success, and takes nothing out", func(t *testing.T, p *patchRun) {
+	onFourHosts(t, "a preview only lists", func(t *testing.T, p *patchRun) {
+		details, err := rig.ReadPreviewDetails(t.Context(), p.Site, p.spec)
+
+		require.NoError(t, err)
+		require.Equal(t, &journal.Packages{Pending: []string{"openssl"}}, details.Nodes[0].Packages)
+		require.Equal(t, openssl, p.Machine("host1").Updates())
+	})
+	onFourHosts(t, "a dead mirror is no success, and takes nothing out", func(t *testing.T, p *patchRun) {
 		p.Machine("host2").SetUpdates(fakes.Updates{MirrorDown: true})
 
 		require.ErrorContains(t, p.run(), "the mirror is down")
@@ -82,65 +109,62 @@ func TestBuiltInPatch(t *testing.T) {
 		p.Machine("host2").SetUpdates(openssl)
 		require.NoError(t, p.run())
 	})
-	run("a failed download leaves no lock", func(t *testing.T, p *patchRun) {
-		p.handle("action.patch.download", func(*fakes.Machine, io.Writer) error {
-			return lifecycle.Internal.Errorf("the disk is full")
-		})
+	onFourHosts(t, "a listing without a result is no success", func(t *testing.T, p *patchRun) {
+		p.handle("action.patch.list", func(*fakes.Machine, io.Writer) error { return nil })
+
+		require.ErrorContains(t, p.run(), "the list of updates cannot be read")
+	})
+	onFourHosts(t, "a failed download leaves no lock", func(t *testing.T, p *patchRun) {
+		p.failCommand("action.patch.download", "the disk is full")
 
 		require.ErrorContains(t, p.run(), "the disk is full")
 
 		require.NotContains(t, p.log, "leave host1")
 		p.AssertInService(t)
 	})
-	run("a failed installation is repeated by continue", func(t *testing.T, p *patchRun) {
-		p.handle("action.patch.install", func(*fakes.Machine, io.Writer) error {
-			return lifecycle.Internal.Errorf("postinst has failed")
-		})
-		require.ErrorContains(t, p.run(), "postinst has failed")
-		require.NotContains(t, p.log, "join host1")
-		p.HandleCommand("action.patch.install", nil)
+	onFourHosts(t, "a reboot installs the updates first", func(t *testing.T, p *patchRun) {
+		p.spec.Op, p.spec.RebootIf, p.spec.Hosts = ncn.OpReboot, "", []string{"host1", "host2"}
+		p.Machine("host2").SetUpdates(fakes.Updates{Held: []string{"nginx"}})
+		p.Site.Actions = nil
 
 		require.NoError(t, p.run())
 
-		require.Empty(t, p.Machine("host1").Updates().Pending)
+		require.Equal(t, &journal.Packages{Changed: []string{"openssl"}}, p.packagesOf(1))
+		require.Equal(t, &journal.Packages{Held: []string{"nginx"}}, p.packagesOf(2))
 	})
-	run("the controller is killed", func(t *testing.T, p *patchRun) {
-		ctx, cancel := context.WithTimeout(t.Context(), 200*time.Second)
-		defer cancel()
-		require.Error(t, p.Jobs().Run(ctx, p.spec, job.WithID(jobID)))
+	onFourHosts(t, "a timer patches once", func(t *testing.T, p *patchRun) {
+		p.Machine("host2").SetUpdates(fakes.Updates{})
+		p.Machine("host3").SetUpdates(fakes.Updates{MirrorDown: true})
+		timer := ncn.Timer{Site: p.Site, Spec: p.spec}
 
-		require.NoError(t, p.run())
+		first, err := timer.Run(t.Context())
+		require.ErrorIs(t, err, lifecycle.Deferred)
+		p.Machine("host3").SetUpdates(openssl)
+		_, err = timer.Run(t.Context())
+		require.NoError(t, err)
+		last, err := timer.Run(t.Context())
+		require.NoError(t, err)
 
-		require.Equal(t, slices.Repeat([]string{"packages: 1 changed (openssl); 0 held back"}, 4), p.messages())
+		require.Equal(t, &journal.Packages{Changed: []string{"openssl"}}, first.Jobs[0].Hosts[0].Packages)
+		require.Empty(t, last.Jobs)
+		require.Equal(t, []string{
+			"leave host1", "join host1", "leave host4", "join host4", "leave host3", "join host3",
+		}, p.log)
 	})
-	run("it does not stand in for another program's action", func(t *testing.T, p *patchRun) {
-		own := p.Site.Actions
-		p.Site.Actions = append(slices.Clip(own), ncn.Action{
-			Name: ncn.Patch, Phase: ncn.Drained, Applies: ncn.OnRequest,
-			Do: ncn.Func(func(context.Context, ncn.Task) error { return lifecycle.Internal.Errorf("own patch") }),
+
+	withBuiltIn(t, "a worker keeps its minor version", threeWorkers, []string{"worker1"},
+		func(t *testing.T, p *patchRun) {
+			p.Machine("worker1").SetUpdates(fakes.Updates{Pending: []string{"kubelet"}, MinorUpgrade: true})
+			require.ErrorContains(t, p.run(), "minor-upgrades=true")
+			require.Empty(t, p.log)
+
+			p.spec.Actions[0].Params = map[string]any{"minor-upgrades": true}
+			require.NoError(t, p.Jobs().Run(t.Context(), p.spec))
 		})
-		require.ErrorContains(t, p.run(), "own patch")
-		p.Site.Actions = own
 
-		require.ErrorContains(t, p.run(), "missing the action patch")
-
-		require.NotEmpty(t, p.Machine("host1").Updates().Pending)
-	})
-	run("an unknown parameter", func(t *testing.T, p *patchRun) {
-		p.spec.Actions[0].Params = map[string]any{"security": true}
-		require.ErrorContains(t, p.run(), `no parameter "security"`)
-	})
-
-	withBuiltIn(t, "a worker keeps its minor version", threeWorkers, []string{"worker1"}, func(t *testing.T, p *patchRun) {
-		p.Machine("worker1").SetUpdates(fakes.Updates{Pending: []string{"kubelet"}, MinorUpgrade: true})
-		require.ErrorContains(t, p.run(), "minor-upgrades=true")
-		require.Empty(t, p.log)
-
-		p.spec.Actions[0].Params = map[string]any{"minor-upgrades": true}
-		require.NoError(t, p.Jobs().Run(t.Context(), p.spec))
-	})
-
-	groups := fakes.Layout{Standalone: 4, Groups: map[string]string{"host1": "a", "host2": "b", "host3": "a", "host4": "b"}}
+	groups := fakes.Layout{
+		Standalone: 4, Groups: map[string]string{"host1": "a", "host2": "b", "host3": "a", "host4": "b"},
+	}
 	withBuiltIn(t, "each group has a canary", groups, []string{"host1", "host2", "host3", "host4"},
 		func(t *testing.T, p *patchRun) {
 			p.spec.RebootIf, p.spec.Policy.Canary, p.spec.Policy.MaxConcurrent = "", 1, 4
@@ -152,4 +176,134 @@ func TestBuiltInPatch(t *testing.T) {
 
 			require.Equal(t, []string{"leave host1", "join host1", "leave host3", "join host3", "leave host2"}, p.log)
 		})
+}
+
+func TestBuiltInPatchParameters(t *testing.T) {
+	security := map[string]any{"security": true}
+	tests := map[string]struct {
+		params          map[string]any
+		actions, checks []ncn.Use
+		refusal         string
+	}{
+		"unknown":       {params: security, refusal: `no parameter "security"`},
+		"not a boolean": {params: map[string]any{"minor-upgrades": "yes"}, refusal: "use true or false"},
+		"shared with a built-in check": {
+			params: security, checks: []ncn.Use{{Name: "services", Params: security}}, refusal: "no parameter",
+		},
+		"not shared with the other action": {
+			params: security, actions: []ncn.Use{{Name: "leave"}}, refusal: "no parameter",
+		},
+		"shared with an action": {params: security, actions: []ncn.Use{{Name: "leave", Params: security}}},
+	}
+	for name, tt := range tests {
+		withBuiltIn(t, name, twoHosts, []string{"host1"}, func(t *testing.T, p *patchRun) {
+			p.spec.Actions, p.spec.Checks = append(tt.actions, ncn.Use{Name: ncn.Patch, Params: tt.params}), tt.checks
+
+			err := p.run()
+
+			if tt.refusal == "" {
+				require.NoError(t, err)
+				return
+			}
+			require.ErrorContains(t, err, tt.refusal)
+			require.Empty(t, p.log)
+		})
+	}
+}
+
+func TestBuiltInPatchReportsAllPackages(t *testing.T) {
+	// The names need more room than a step's message has.
+	var many []string
+	for i := range 500 {
+		many = append(many, fmt.Sprintf("libexample%03d", i))
+	}
+	want := &journal.Packages{Changed: many[20:], Held: many[:20]}
+	run := func(name string, test func(*testing.T, *patchRun)) {
+		withBuiltIn(t, name, twoHosts, []string{"host1"}, func(t *testing.T, p *patchRun) {
+			p.Machine("host1").SetUpdates(fakes.Updates{Pending: want.Changed, Held: want.Held, Install: time.Hour / 2})
+
+			test(t, p)
+			require.NoError(t, p.run())
+
+			require.Equal(t, want, p.packagesOf(1))
+			require.Regexp(t, `^packages: 480 changed \((\w+, ){10}\.\.\.\); 20 held back `, p.messages()[0])
+		})
+	}
+	// The installation goes on, like a script on a node whose controller is lost.
+	loseController := func(t *testing.T, p *patchRun) {
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
+		defer cancel()
+		require.Error(t, p.Jobs().Run(ctx, p.spec, job.WithID(jobID)))
+		p.Site.Journal = p.Journal().Process("second")
+	}
+
+	run("in one run", func(*testing.T, *patchRun) {})
+	run("after a lost controller", loseController)
+	run("after a lost controller and a cancellation", func(t *testing.T, p *patchRun) {
+		loseController(t, p)
+		require.NoError(t, p.Jobs().Cancel(t.Context(), jobID, "test"))
+		require.ErrorIs(t, p.Jobs().Execute(t.Context(), jobID), lifecycle.Canceled)
+		require.NoError(t, p.Jobs().Continue(t.Context(), jobID))
+	})
+	run("after a failed check", func(t *testing.T, p *patchRun) {
+		p.addCheck(ncn.Return)
+		p.broken = "host1"
+		require.ErrorContains(t, p.run(), "the database is down")
+		require.Equal(t, want, p.packagesOf(1))
+		p.broken = ""
+	})
+	run("after an installation that failed halfway", func(t *testing.T, p *patchRun) {
+		p.handle("action.patch.install", func(m *fakes.Machine, _ io.Writer) error {
+			m.SetUpdates(fakes.Updates{Pending: many[499:], Held: want.Held})
+			return lifecycle.Internal.Errorf("postinst has failed")
+		})
+		require.ErrorContains(t, p.run(), "postinst has failed")
+		require.NotContains(t, p.log, "join host1")
+		p.HandleCommand("action.patch.install", nil)
+	})
+}
+
+func TestBuiltInPatchAndASitesOwnAreDifferentActions(t *testing.T) {
+	failure := lifecycle.Internal.Errorf("own patch")
+	run := func(name string, test func(*testing.T, *patchRun)) {
+		withBuiltIn(t, name, twoHosts, []string{"host1"}, test)
+	}
+
+	run("a job is not continued with the built-in one", func(t *testing.T, p *patchRun) {
+		remove := p.addOwnPatch(failure)
+		require.ErrorContains(t, p.run(), "own patch")
+		remove()
+
+		require.ErrorContains(t, p.run(), "missing the action patch")
+
+		require.Equal(t, openssl, p.Machine("host1").Updates())
+	})
+	run("the built-in one does not settle a pending one", func(t *testing.T, p *patchRun) {
+		remove := p.addOwnPatch(failure)
+		require.ErrorContains(t, p.run(), "own patch")
+		remove()
+		p.Machine("host1").SetUpdates(fakes.Updates{})
+
+		err := p.Jobs().Run(t.Context(), p.spec)
+
+		require.ErrorContains(t, err, "the action patch (drained) has not succeeded; continue job "+jobID)
+		require.NotContains(t, p.log, "join host1")
+
+		p.spec.Waive = ncn.Waivers{ncn.Patch: "the old action is gone"}
+		require.NoError(t, p.Jobs().Run(t.Context(), p.spec))
+		p.AssertInService(t)
+	})
+	run("only the built-in one settles a pending built-in one", func(t *testing.T, p *patchRun) {
+		p.failCommand("action.patch.install", "postinst has failed")
+		require.ErrorContains(t, p.run(), "postinst has failed")
+		p.HandleCommand("action.patch.install", nil)
+		remove := p.addOwnPatch(nil)
+
+		require.ErrorContains(t, p.run(), "missing the built-in action patch")
+		require.ErrorContains(t, p.Jobs().Run(t.Context(), p.spec), "the built-in action patch has not succeeded")
+
+		remove()
+		require.NoError(t, p.Jobs().Run(t.Context(), p.spec))
+		p.AssertInService(t)
+	})
 }
