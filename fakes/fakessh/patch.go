@@ -8,8 +8,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// The script of the built-in action patch arrives like a user's script, as the argument of eval. The
-// shell runs the wrappers around it, which keep the node's record, and the fakes simulate the script.
+// The script of the built-in action patch arrives like a user's script, as the argument of eval.
+// The shell runs the wrappers that keep the node's record, and the fakes simulate the script.
 const (
 	patchScriptName = "ncn.patch"
 	patchCommand    = "\x00" + patchScriptName // replaces the eval; scripts cannot contain this name

@@ -113,7 +113,9 @@ type updatesRequest struct {
 func (l *Lab) offerUpdates(u updatesRequest) error {
 	machines, err := l.findMachines(u.nodeList)
 	for _, m := range machines {
-		m.SetUpdates(fakes.Updates{Pending: u.Pending, Held: u.Held, NeedsReboot: u.NeedsReboot, MirrorDown: u.MirrorDown})
+		m.SetUpdates(fakes.Updates{
+			Pending: u.Pending, Held: u.Held, NeedsReboot: u.NeedsReboot, MirrorDown: u.MirrorDown,
+		})
 	}
 	return err
 }

@@ -73,9 +73,9 @@ func (c *coordinator) mayPrepare() bool {
 	return !isClosed && !isTooLate && slices.ContainsFunc(s.Hosts, wasChanged)
 }
 
-// awaitPreparation waits until [Rollout.Prepare] has returned for the host, and then checks that the
-// host may start. Planning would otherwise spend its timeout behind a download that holds the package
-// manager's lock.
+// awaitPreparation waits until [Rollout.Prepare] has returned for the host, and then checks that
+// the host may start. Planning would otherwise spend its timeout behind a download that holds the
+// package manager's lock.
 func (h *hostRun) awaitPreparation(ctx context.Context) error {
 	for {
 		if err := h.checkMayStart(ctx); err != nil || h.prepared == nil {
