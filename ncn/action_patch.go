@@ -26,7 +26,8 @@ import (
 // [NodePreview].Packages lists the pending packages, and job.HostStatus.Packages the changed ones.
 //
 // On a master or worker, it refuses another minor version of the kubelet, kubeadm, containerd or
-// CRI-O, unless the parameter "minor-upgrades" is true.
+// CRI-O, unless the parameter "minor-upgrades" is true. Through pods, it refuses a node on which
+// SELinux is enforcing.
 const Patch = "patch"
 
 const (
@@ -57,6 +58,9 @@ type patchWork struct{}
 // Plan lists the updates. It returns facts even with NotNeeded, because packages may be held back.
 func (patchWork) Plan(ctx context.Context, t Task) (json.RawMessage, error) {
 	if err := checkPatchParams(t); err != nil {
+		return nil, err
+	}
+	if err := t.site.checkRunnerFitsPatch(ctx, t.Node.Name); err != nil {
 		return nil, err
 	}
 	if t.ChangesFirst {
@@ -181,6 +185,9 @@ func (b batch) newDownloadAhead() func(ctx context.Context, host string) {
 		}
 		ctx, cancel := context.WithTimeout(ctx, defaultActionTimeout)
 		defer cancel()
+		if b.site.checkRunnerFitsPatch(ctx, host) != nil {
+			return
+		}
 
 		// Errors are left to the node's run. It repeats the download, which is quick once the files
 		// are there.

@@ -8,7 +8,7 @@ cd "$(dirname "$0")"
 
 # A container needs neither a kernel nor QEMU.
 pins=("${pins[@]/linux-image-*/sudo=1.9.13}")
-guest=(systemd-sysv dbus libpam-systemd mount containernetworking-plugins iptables iproute2 busybox-static)
+guest=(systemd-sysv dbus libpam-systemd mount containernetworking-plugins iptables iproute2 busybox-static apt)
 host=(systemd-container mmdebstrap iproute2 openssh-client)
 images=$cache/kubelets-$(digest_files kubelets.sh containerd.toml kubelets-etc)
 debian=$cache/kubelets-debian-$(digest <<<"${pins[*]} ${guest[*]}")
