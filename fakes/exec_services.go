@@ -35,6 +35,15 @@ func (m *Machine) runServicesScript(args []string, stdout, stderr io.Writer) err
 	return nil
 }
 
+// HasSlurmd reports whether Slurm's node daemon is installed.
+func (m machineInternals) HasSlurmd() bool {
+	m.cluster.mu.Lock()
+	defer m.cluster.mu.Unlock()
+	return m.hasSlurmd()
+}
+
+func (m *Machine) hasSlurmd() bool { return m.findService("slurmd") != nil }
+
 // findService returns the installed service with that unit, or nil.
 func (m *Machine) findService(unit string) *Service {
 	for _, s := range m.services {

@@ -29,6 +29,9 @@ func runsNoClusterDaemon(ctx context.Context, t Task) error {
 		return Permanent(lifecycle.Precondition.Errorf(
 			"the machine runs Ceph daemons, and Ceph may not tolerate their loss"))
 	}
+	if id.LacksSlurmd {
+		return nil
+	}
 
 	runsSlurmd, err := hostservice.IsUnitActive(ctx, m, "slurmd.service")
 	if err != nil {

@@ -115,7 +115,7 @@ func (s *boundSite) isLockOfDeletedNode(ctx context.Context, lock disruption.Loc
 
 func (s *boundSite) tryLogin(ctx context.Context, node lifecycle.Node) error {
 	return callWithTimeout(ctx, func(ctx context.Context) error {
-		_, err := s.newMachine(node).Inspect(ctx)
+		_, err := s.newMachine(node).Ping(ctx)
 		return err
 	})
 }

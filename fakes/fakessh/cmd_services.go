@@ -17,6 +17,13 @@ func runSystemctl(inv *invocation) int {
 		return isActiveStatus(inv.sh.system.RunsCeph())
 	case len(inv.args) == 3 && inv.argsStartWith("is-active", "--quiet"):
 		return isActiveStatus(inv.sh.machine.ServiceEnabled(inv.args[2]))
+	case inv.argsEqual("list-units", "--all", "--plain", "--full", "--no-legend", "ceph-*@*.service", "*slurmd*"):
+		if inv.sh.system.RunsCeph() {
+			inv.printf("ceph-fsid@crash.service loaded active running Ceph\n")
+		}
+		if inv.sh.system.HasSlurmd() {
+			inv.printf("slurmd.service loaded active running Slurm node daemon\n")
+		}
 	case inv.argsEqual("is-system-running"):
 		inv.printf("running\n")
 

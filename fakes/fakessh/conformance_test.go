@@ -44,6 +44,8 @@ func TestReadersAgree(t *testing.T) {
 	}{
 		{"ncn.inspect", nil},
 		{"ncn.inspect", []string{identityFile}},
+		{"ncn.ping", nil},
+		{"ncn.ping", []string{identityFile}},
 		{"csm.cmdline", nil},
 		{"ncn.disks", nil},
 		{

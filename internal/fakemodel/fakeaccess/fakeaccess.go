@@ -121,6 +121,7 @@ type Machine interface {
 	PulledImages() []string
 	RestartAPIServer()
 	RunGoss(suite string, password lifecycle.Secret) (text []byte, status int, ok bool)
+	HasSlurmd() bool
 	RunningPodIDs() []string
 	RunsCeph() bool
 	S3HTTPStatus(url string) int

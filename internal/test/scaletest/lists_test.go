@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -189,6 +190,30 @@ func TestHostsOfAPreviewShareOneListOfNodes(t *testing.T) {
 		counted.preview(t)
 
 		counted.assertNodeListsAtMost(t, 1)
+	})
+}
+
+func TestDryRunOfARebootMakesFewCallsPerNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const workers = 20
+		counted := newCountedSite(t, scenario{bareSite, ncn.OpReboot}, workers)
+		counted.addPods(t)
+		var reads, commands atomic.Int64
+		counted.cluster.OnCall(func(call fakes.Call) error {
+			switch call.Op {
+			case fakes.KubeRead:
+				reads.Add(1)
+			case fakes.Exec:
+				commands.Add(1)
+			}
+			return nil
+		}, nil)
+
+		counted.preview(t)
+
+		t.Logf("per node: %d API calls, %d SSH commands", reads.Load()/workers, commands.Load()/workers)
+		assert.LessOrEqual(t, reads.Load(), int64(20*workers), "API calls")
+		assert.LessOrEqual(t, commands.Load(), int64(4*workers), "SSH commands")
 	})
 }
 

@@ -26,6 +26,8 @@ type Machine struct {
 	// ReadCmdline derives what a node has booted from its kernel command line. If it is nil, only
 	// the stamp is used.
 	ReadCmdline func(node lifecycle.Node, cmdline string) Booted
+	// Identities may be nil. Otherwise Inspect returns what it has already read.
+	Identities *IdentityCache
 	// SitePollInterval is the site's polling interval; 0 means the default of each wait.
 	SitePollInterval time.Duration
 	Timeouts         step.Timeouts

@@ -47,6 +47,8 @@ func TestFenceScript(t *testing.T) {
 	require.Equal(t, "stale\n", runScriptUnderRoot(t, root, "ncn.wipe-start", "run-1\n9\n"))
 }
 
+const withoutSystemd = "#!/bin/sh\nexit 1\n"
+
 func TestInspectScript(t *testing.T) {
 	const (
 		enabled = "/run/cloud-init/enabled"
@@ -83,12 +85,27 @@ func TestInspectScript(t *testing.T) {
 			"shutdown", files{"/bin/systemctl": "#!/bin/sh\n[ $1 != is-system-running ] || echo stopping\nexit 1\n"},
 			stopping,
 		},
+		{
+			"neither Ceph nor Slurm", files{"/bin/systemctl": "#!/bin/sh\n[ $1 = list-units ]\n"},
+			Identity{CloudInit: "finished", LacksSlurmd: true},
+		},
+		{"Slurm", files{"/bin/systemctl": "#!/bin/sh\necho slurmd.service loaded inactive dead start\n"}, finished},
+		{
+			"Ceph", files{"/bin/systemctl": "#!/bin/sh\necho ceph-osd@1.service loaded active running\n"},
+			Identity{CloudInit: "finished", Ceph: "running", LacksSlurmd: true},
+		},
+		{
+			"Ceph, and the list fails", files{"/bin/systemctl": "#!/bin/sh\n[ $1 = is-active ]\n"},
+			Identity{CloudInit: "finished", Ceph: "running"},
+		},
 	}
 
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			root := t.TempDir()
-			writeFilesUnderRoot(t, root, files{"/proc/sys/kernel/random/boot_id": "b", "/proc/cmdline": "c"})
+			writeFilesUnderRoot(t, root, files{
+				"/proc/sys/kernel/random/boot_id": "b", "/proc/cmdline": "c", "/bin/systemctl": withoutSystemd,
+			})
 			writeFilesUnderRoot(t, root, tt.files)
 			for name := range tt.files {
 				require.NoError(t, os.Chtimes(root+name, time.Time{}, time.Unix(7, 0)))
@@ -209,14 +226,29 @@ func TestChangedScript(t *testing.T) {
 // Without its argument, as on a host with an unknown key, the script reports no xname.
 func TestInspectNeedsNoIdentityFile(t *testing.T) {
 	root := t.TempDir()
-	writeFilesUnderRoot(t, root,
-		map[string]string{"/proc/sys/kernel/random/boot_id": "b", "/proc/cmdline": "c", identityFile: "x"})
+	writeFilesUnderRoot(t, root, map[string]string{
+		"/proc/sys/kernel/random/boot_id": "b", "/proc/cmdline": "c", identityFile: "x",
+		"/bin/systemctl": withoutSystemd,
+	})
 
 	for _, stdin := range []string{"", "\n"} {
 		id, _, err := parseIdentity([]byte(runScriptUnderRoot(t, root, "ncn.inspect", stdin)))
 		require.NoError(t, err)
 		require.Equal(t, Identity{Boot: "b", CloudInit: "finished"}, id)
 	}
+}
+
+func TestPingScript(t *testing.T) {
+	root := t.TempDir()
+	writeFilesUnderRoot(t, root, map[string]string{
+		"/proc/sys/kernel/random/boot_id": "b\n", "/proc/sys/kernel/hostname": "h\n", identityFile: "x",
+		"/sys/class/dmi/id/product_uuid": "u\n",
+	})
+
+	id, _, err := parseIdentity([]byte(runScriptUnderRoot(t, root, "ncn.ping", root+identityFile+"\n")))
+
+	require.NoError(t, err)
+	require.Equal(t, Identity{XName: "x", UUID: "u", Boot: "b", Hostname: "h"}, id)
 }
 
 func TestInspectReportsTheMarkOfTheFiles(t *testing.T) {

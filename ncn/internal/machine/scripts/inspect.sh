@@ -1,21 +1,19 @@
 # Prints this machine's identity, what it booted, and the state of its installation. Changes nothing.
 # Optional argument: the identity file.
 set -eu
+. print-line.sh
 IFS= read -r identity || identity=
-birth_time() {
-  time=$(stat -c %.9W "$1")
-  case $time in
-    [1-9]*) printf '%s\n' "$time" ;;
-    *) stat -c %.9Y "$1" ;;
-  esac
+print_birth_time() {
+  time=$(stat -c %.9W "$2")
+  case $time in [1-9]*) ;; *) time=$(stat -c %.9Y "$2") ;; esac
+  printf '%s %s\n' "$1" "$time"
 }
 stamp=/var/lib/lifecycle/installed
 if [ -e "$identity" ]; then
-  printf 'xname %s\n' "$(cat "$identity")"
+  print_line xname "$identity"
   # The first boot of each installation creates this file, and a later boot may rewrite it in place.
   # Without a birth time, each such boot counts as a new installation.
-  installed=$(birth_time "$identity")
-  printf 'installed %s\n' "$installed"
+  print_birth_time installed "$identity"
 elif [ -z "$identity" ]; then
   # A live system, such as an installer, has no UUID, or that of dracut's live-rw. With ostree, / may be an overlay.
   for at in / /sysroot; do
@@ -30,7 +28,7 @@ elif [ -z "$identity" ]; then
   done
   for file in "$stamp" /etc/machine-id; do
     if [ -e "$file" ]; then
-      printf 'born %s\n' "$(birth_time "$file")"
+      print_birth_time born "$file" || true
       break
     fi
   done
@@ -42,19 +40,19 @@ if [ -e "$stamp" ]; then
   done <"$stamp"
 fi
 if [ -e /sys/class/dmi/id/product_uuid ]; then
-  printf 'uuid %s\n' "$(cat /sys/class/dmi/id/product_uuid)"
+  print_line uuid /sys/class/dmi/id/product_uuid
 fi
 if [ -d /etc/ ] && [ ! -w /etc/ ] && [ ! -w /run/ ]; then
   printf 'user unprivileged\n'
 fi
-printf 'boot %s\n' "$(cat /proc/sys/kernel/random/boot_id)"
+print_line boot /proc/sys/kernel/random/boot_id
 if [ -e /proc/uptime ] && read -r uptime _ </proc/uptime; then
   printf 'uptime %s\n' "${uptime%.*}"
 fi
 if [ -e /proc/sys/kernel/hostname ]; then
-  printf 'hostname %s\n' "$(cat /proc/sys/kernel/hostname)"
+  print_line hostname /proc/sys/kernel/hostname
 fi
-printf 'cmdline %s\n' "$(cat /proc/cmdline)"
+print_line cmdline /proc/cmdline
 # cloud-init's generator writes "enabled", its first stage writes status.json, and its last stage writes result.json
 # (cloudinit/cmd/status.py). "cloud-init status" would report "disabled" too early, because CSM disables cloud-init
 # during the last stage. On later boots, CSM runs only the first stage (cloud-init-oneshot.service), which leaves
@@ -86,14 +84,22 @@ if [ -f /etc/systemd/system/etcd.service ] || [ -L /etc/systemd/system/multi-use
   fi
 fi
 if [ -e /var/lib/lifecycle/wiped ]; then
-  printf 'wiped %s\n' "$(cat /var/lib/lifecycle/wiped)"
+  print_line wiped /var/lib/lifecycle/wiped
 fi
 if [ -e /var/lib/lifecycle/files ]; then
-  printf 'files %s\n' "$(cat /var/lib/lifecycle/files)"
+  print_line files /var/lib/lifecycle/files
 fi
-if systemctl is-active --quiet 'ceph-*@*.service' 2>/dev/null; then # a pattern matches running units
-  printf 'ceph running\n'
-fi
+# A unit that runs or is about to start is loaded, so one list rules out both Ceph and Slurm on most machines. Without
+# the list, neither is ruled out.
+loaded=$(systemctl list-units --all --plain --full --no-legend 'ceph-*@*.service' '*slurmd*' 2>/dev/null) ||
+  loaded='ceph- slurmd'
+case $loaded in
+  *ceph-*) if systemctl is-active --quiet 'ceph-*@*.service' 2>/dev/null; then printf 'ceph running\n'; fi ;;
+esac
+case $loaded in
+  *slurmd*) ;;
+  *) printf 'slurmd absent\n' ;;
+esac
 # These remain while the kubelet is stopped. The cgroups cover distributions that move its directory.
 for path in /etc/kubernetes/kubelet.conf /var/lib/kubelet/pods /sys/fs/cgroup/kubepods* /sys/fs/cgroup/cpu/kubepods*; do
   if [ -e "$path" ]; then

@@ -1,8 +1,9 @@
-# Prints the two lines of inspect.sh that identify a running system. Starts no process, and changes nothing.
+# Prints the lines of inspect.sh that identify a machine and its boot. Starts no process, and changes nothing.
+# Optional argument: the identity file.
 set -eu
-read -r boot </proc/sys/kernel/random/boot_id
-printf 'boot %s\n' "$boot"
-if [ -e /proc/sys/kernel/hostname ]; then
-  read -r name </proc/sys/kernel/hostname
-  printf 'hostname %s\n' "$name"
-fi
+. print-line.sh
+IFS= read -r identity || identity=
+[ ! -e "$identity" ] || print_line xname "$identity"
+[ ! -e /sys/class/dmi/id/product_uuid ] || print_line uuid /sys/class/dmi/id/product_uuid
+print_line boot /proc/sys/kernel/random/boot_id
+[ ! -e /proc/sys/kernel/hostname ] || print_line hostname /proc/sys/kernel/hostname

@@ -3,10 +3,39 @@ package ncn
 import (
 	"context"
 	"sync"
+	"time"
 
+	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/jobscope"
 	"github.com/ncnkit/lifecycle/kube"
+	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 )
+
+// shareIdentities makes the planning inspect each machine once, until end is called. A preview
+// continues to do so in its dry run, because its plans never run.
+//
+// Outside a preview, it applies only to the reboot or maintenance of a standalone host. That
+// planning has no wait, and the run repeats each gate before an effect.
+func (p *planner) shareIdentities(ctx context.Context) (end func()) {
+	cache := new(machine.IdentityCache)
+	isPreview := jobscope.IsPreview(ctx)
+	if isPreview || p.member.Role == lifecycle.Standalone && p.spec.Op.servicesNode() {
+		p.site.identities = cache
+	}
+	if isPreview {
+		return func() {}
+	}
+	return cache.Close
+}
+
+// hasFreshLists reports whether the planning of a [Patch] has just refreshed the node's package
+// lists, so that the download can use them. The installation refreshes them in any case, because an
+// action may change the repositories.
+func (p *procedure) hasFreshLists(ctx context.Context, patch plannedAction) bool {
+	const maxAge = 5 * time.Minute // a mirror drops the files of old lists
+	execution, _ := lifecycle.ExecutionFrom(ctx)
+	return len(patch.Facts) > 0 && !execution.Resumed && p.site.currentTime().Sub(p.facts.Planned) < maxAge
+}
 
 // withPreviewReads returns a batch for the preview of one node. Its gates and steps ask the same
 // questions many times, and nothing that they do can change the answers.
