@@ -13,13 +13,13 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestPatchRunCost compares examples/patch-run with testdata/patch-play.yaml, which calls the same
-// scripts. Each installs one empty package on the same five hosts, and reboots two of them. Real
-// updates would add the same work to both.
+// TestPatchRunCost compares the built-in action patch at the site examples/patch-run with
+// testdata/patch-play.yaml, which calls the same scripts. Each installs one empty package on the
+// same five hosts, and reboots two of them. Real updates would add the same work to both.
 //
-// ncnctl has its default settings, so it watches each host's services for a minute, which the play
-// does not. CPU time comes from cgroups. It includes ssh's background processes on the controller,
-// and apt, the boots and the idle time on the hosts.
+// ncnctl has its default settings, so it watches each host's services for a minute. The play runs
+// once without that minute, and once with it. CPU time comes from cgroups. It includes ssh's
+// background processes on the controller, and apt, the boots and the idle time on the hosts.
 func TestPatchRunCost(t *testing.T) {
 	if !strings.HasPrefix(filepath.Base(*images), "standalone-tools-") {
 		t.Skip("needs guest images; see `make -C internal/test help`")
@@ -33,17 +33,27 @@ func TestPatchRunCost(t *testing.T) {
 
 	// ncnctl goes first, and so gets the cold caches.
 	own := f.measureRun(t, "ncnctl", *ncnctl+" --verbose "+readPatchCommand(t, "bench")+confirmFleet)
-	// The mounts are private to Ansible, which keeps them away from the cleanup of the directory.
-	ansible := f.measureRun(t, "ansible", `unshare --mount sh -ec 'mount --rbind /dev lb/dev; mount -t proc proc lb/proc
-		exec chroot lb env -C /play HOME=/root LC_ALL=C.UTF-8 PATH=/usr/local/sbin:$PATH ansible-playbook play.yaml'`)
-
+	require.DirExists(t, f.filePath("host1/var/lib/lifecycle/actions/patch.install"), "the built-in action has run")
 	idleLoad := f.measureIdleLoad(t)
-
-	t.Logf("patch run: ncnctl:  %s", own)
-	t.Logf("patch run: Ansible: %s", ansible)
+	t.Logf("patch run: ncnctl: %s", own)
 	t.Logf("patch run: idle hosts use %.3f s CPU per second", idleLoad)
-	t.Logf("patch run: ncnctl needs %.2f of Ansible's CPU time, or %.2f without the idle load; the goal is at most 0.5",
-		own.cpuAbove(0)/ansible.cpuAbove(0), own.cpuAbove(idleLoad)/ansible.cpuAbove(idleLoad))
+
+	for _, play := range []struct{ name, flags string }{{"play", ""}, {"waiting-play", "-e watch_seconds=60"}} {
+		ansible := f.measureRun(t, play.name, newPlayCommand(play.name, play.flags))
+
+		t.Logf("patch run: %s: %s", play.name, ansible)
+		t.Logf("patch run: ncnctl needs %.2f of the %s's CPU time (goal: 0.75), or %.2f without the idle load",
+			own.cpuAbove(0)/ansible.cpuAbove(0), play.name, own.cpuAbove(idleLoad)/ansible.cpuAbove(idleLoad))
+	}
+}
+
+// newPlayCommand returns the command that runs the play. Its mounts are private, which keeps them
+// away from the cleanup of the directory. Each name has its own SSH connections, so that no play
+// charges them to the cgroup of an earlier one.
+func newPlayCommand(name, flags string) string {
+	return `unshare --mount sh -ec 'mount --rbind /dev lb/dev; mount -t proc proc lb/proc
+		exec chroot lb env -C /play HOME=/root LC_ALL=C.UTF-8 PATH=/usr/local/sbin:$PATH \
+			ANSIBLE_SSH_CONTROL_PATH_DIR=/root/` + name + ` ansible-playbook play.yaml ` + flags + `'`
 }
 
 // measureIdleLoad returns the CPU seconds per second that the hosts use without a patch run.
