@@ -17,7 +17,8 @@ func runSystemctl(inv *invocation) int {
 		return isActiveStatus(inv.sh.system.RunsCeph())
 	case len(inv.args) == 3 && inv.argsStartWith("is-active", "--quiet"):
 		return isActiveStatus(inv.sh.machine.ServiceEnabled(inv.args[2]))
-	case inv.argsEqual("list-units", "--all", "--plain", "--full", "--no-legend", "ceph-*@*.service", "*slurmd*"):
+	case inv.argsEqual("list-units", "--plain", "--full", "--no-legend", "shutdown.target", "ceph-*@*.service",
+		"*slurmd*"):
 		if inv.sh.system.RunsCeph() {
 			inv.printf("ceph-fsid@crash.service loaded active running Ceph\n")
 		}

@@ -86,6 +86,11 @@ func TestInspectScript(t *testing.T) {
 			stopping,
 		},
 		{
+			"shutdown in the list of units",
+			files{"/bin/systemctl": "#!/bin/sh\n[ $1 = list-units ] && echo shutdown.target || echo stopping\n"},
+			Identity{CloudInit: "finished", Stopping: true, LacksSlurmd: true},
+		},
+		{
 			"neither Ceph nor Slurm", files{"/bin/systemctl": "#!/bin/sh\n[ $1 = list-units ]\n"},
 			Identity{CloudInit: "finished", LacksSlurmd: true},
 		},

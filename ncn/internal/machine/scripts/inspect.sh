@@ -63,6 +63,13 @@ if { [ -e /run/cloud-init/enabled ] || { [ -e /run/cloud-init/status.json ] && [
 else
   printf 'cloud-init finished\n'
 fi
+# Each call of systemctl costs about as much as a login. This one lists only the units that are not inactive, or have a
+# job, so on most machines it rules out a shutdown, Ceph and Slurm at once. Without the list, none is ruled out.
+busy=$(systemctl list-units --plain --full --no-legend shutdown.target 'ceph-*@*.service' '*slurmd*' 2>/dev/null) ||
+  busy='shutdown.target ceph- slurmd'
+is_stopping() { # see manager_state in systemd's manager.c
+  case $busy in *shutdown.target*) [ "$(systemctl is-system-running 2>/dev/null)" = stopping ] ;; *) return 1 ;; esac
+}
 # While a delay inhibitor, such as the kubelet's, holds up a shutdown, only logind knows of it. A logind or D-Bus that
 # hangs must not make the node look unreachable.
 is_shutdown_delayed() {
@@ -70,8 +77,7 @@ is_shutdown_delayed() {
     [ "$(timeout 2 busctl get-property org.freedesktop.login1 /org/freedesktop/login1 org.freedesktop.login1.Manager \
       PreparingForShutdown 2>/dev/null)" = 'b true' ]
 }
-if [ -e /run/systemd/shutdown/scheduled ] || [ "$(systemctl is-system-running 2>/dev/null)" = stopping ] ||
-  is_shutdown_delayed; then
+if [ -e /run/systemd/shutdown/scheduled ] || is_stopping || is_shutdown_delayed; then
   printf 'system stopping\n'
 fi
 # Kubespray and CSM run etcd from this systemd unit, outside Kubernetes. A distribution's package installs the unit
@@ -89,14 +95,10 @@ fi
 if [ -e /var/lib/lifecycle/files ]; then
   print_line files /var/lib/lifecycle/files
 fi
-# A unit that runs or is about to start is loaded, so one list rules out both Ceph and Slurm on most machines. Without
-# the list, neither is ruled out.
-loaded=$(systemctl list-units --all --plain --full --no-legend 'ceph-*@*.service' '*slurmd*' 2>/dev/null) ||
-  loaded='ceph- slurmd'
-case $loaded in
+case $busy in
   *ceph-*) if systemctl is-active --quiet 'ceph-*@*.service' 2>/dev/null; then printf 'ceph running\n'; fi ;;
 esac
-case $loaded in
+case $busy in
   *slurmd*) ;;
   *) printf 'slurmd absent\n' ;;
 esac
