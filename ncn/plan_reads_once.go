@@ -11,21 +11,20 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 )
 
-// shareIdentities makes the planning inspect each machine once, until end is called. A preview
-// continues to do so in its dry run, because its plans never run.
+// shareIdentities makes the planning of a job's node inspect each machine once, until end is
+// called. The nodes of a preview share the identities for good, because their plans never run.
 //
 // Outside a preview, it applies only to the reboot or maintenance of a standalone host. That
 // planning has no wait, and the run repeats each gate before an effect.
 func (p *planner) shareIdentities(ctx context.Context) (end func()) {
-	cache := new(machine.IdentityCache)
-	isPreview := jobscope.IsPreview(ctx)
-	if isPreview || p.member.Role == lifecycle.Standalone && p.spec.Op.servicesNode() {
-		p.site.identities = cache
+	switch {
+	case p.member.isNode() && jobscope.IsPreview(ctx):
+		p.site.identities = jobscope.SharedValue[machine.IdentityCache](ctx)
+	case p.member.Role == lifecycle.Standalone && p.spec.Op.servicesNode():
+		p.site.identities = new(machine.IdentityCache)
+		return p.site.identities.Close
 	}
-	if isPreview {
-		return func() {}
-	}
-	return cache.Close
+	return func() {}
 }
 
 // hasFreshLists reports whether the planning of a [Patch] has just refreshed the node's package
@@ -48,32 +47,26 @@ func (b batch) withPreviewReads(ctx context.Context) batch {
 	return b
 }
 
-// readOnceKube remembers each Node, and the pods of each node. Callers must not modify them.
+// readOnceKube reads each Node once for the whole preview. It keeps a node's pods only for one
+// plan, because they would fill the memory. Callers must not modify either.
 type readOnceKube struct {
 	kube.API
-	nodes, pods sync.Map
+	pods sync.Map
 }
 
 func (k *readOnceKube) Node(ctx context.Context, name string) (kube.Node, error) {
-	return readOnce(ctx, &k.nodes, name, k.API.Node)
+	return jobscope.ReadOnceForKey(ctx, name, func(ctx context.Context) (kube.Node, error) {
+		return k.API.Node(ctx, name)
+	})
 }
 
 func (k *readOnceKube) Pods(ctx context.Context, q kube.PodQuery) (kube.PodList, error) {
-	if q.Node == "" {
-		return k.API.Pods(ctx, q)
+	if list, ok := k.pods.Load(q); ok {
+		return list.(kube.PodList), nil
 	}
-	return readOnce(ctx, &k.pods, q, k.API.Pods)
-}
-
-func readOnce[K comparable, V any](
-	ctx context.Context, known *sync.Map, key K, read func(context.Context, K) (V, error),
-) (V, error) {
-	if value, ok := known.Load(key); ok {
-		return value.(V), nil
+	list, err := k.API.Pods(ctx, q)
+	if err == nil && q.Node != "" {
+		k.pods.Store(q, list)
 	}
-	value, err := read(ctx, key)
-	if err == nil {
-		known.Store(key, value)
-	}
-	return value, err
+	return list, err
 }

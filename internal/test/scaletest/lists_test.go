@@ -195,7 +195,7 @@ func TestHostsOfAPreviewShareOneListOfNodes(t *testing.T) {
 
 func TestDryRunOfARebootMakesFewCallsPerNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const workers = 20
+		workers := level.Sample(20, 100)
 		counted := newCountedSite(t, scenario{bareSite, ncn.OpReboot}, workers)
 		counted.addPods(t)
 		var reads, commands atomic.Int64
@@ -211,7 +211,7 @@ func TestDryRunOfARebootMakesFewCallsPerNode(t *testing.T) {
 
 		counted.preview(t)
 
-		t.Logf("per node: %d API calls, %d SSH commands", reads.Load()/workers, commands.Load()/workers)
+		t.Logf("%d workers: %d API calls, %d SSH commands", workers, reads.Load(), commands.Load())
 		assert.LessOrEqual(t, reads.Load(), int64(20*workers), "API calls")
 		assert.LessOrEqual(t, commands.Load(), int64(4*workers), "SSH commands")
 	})
