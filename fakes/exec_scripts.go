@@ -157,6 +157,9 @@ func (m *Machine) printIdentityAndState(identityFile string, w io.Writer) {
 	if m.runsCeph() {
 		fmt.Fprintln(w, "ceph running")
 	}
+	if !m.hasSlurmd() {
+		fmt.Fprintln(w, "slurmd absent")
+	}
 	if m.files[kubeletConf] != nil {
 		fmt.Fprintln(w, "kubelet", kubeletConf)
 	}

@@ -50,7 +50,9 @@ func simulatePatchScript(m *Machine, args []string, _ io.Reader, stdout, stderr 
 	}
 
 	u := m.Updates()
-	time.Sleep(u.Refresh)
+	if !slices.Contains(args, "listed=true") {
+		time.Sleep(u.Refresh)
+	}
 	switch {
 	case u.MirrorDown:
 		return fail("the mirror is down")

@@ -164,7 +164,11 @@ func (r *runbook) downloadSteps() []lifecycle.Step {
 		ID: downloadMode, Summary: "download the updates", Effect: lifecycle.Idempotent, Timeout: defaultActionTimeout,
 		Help: "Check the node's repositories and its free disk space, then continue the job.",
 		Do: func(ctx context.Context) error {
-			_, err := t.Host.Exec(ctx, patchCommand(downloadMode, t.Node, t.Params))
+			cmd := patchCommand(downloadMode, t.Node, t.Params)
+			if r.hasFreshLists(ctx, patch) {
+				cmd.Args = append(cmd.Args, "listed=true")
+			}
+			_, err := t.Host.Exec(ctx, cmd)
 			return err
 		},
 	}}

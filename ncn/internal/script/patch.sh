@@ -1,11 +1,12 @@
 # Lists, downloads or installs a node's updates, always from package lists that it has just refreshed.
 # Input: mode=list, download or install; and guard=true to refuse another minor version of Kubernetes' packages.
+# With listed=true, a download uses the lists that the mode list has just refreshed and passed through the guard.
 # The last line of output is "packages: N pending|changed (...); N held back (...)".
 set -eu
 export LC_ALL=C DEBIAN_FRONTEND=noninteractive ZYPP_LOCK_TIMEOUT=600
 unset LANGUAGE # sudo keeps it, and Python, and so dnf 4, prefers it to LC_ALL
 while IFS='=' read -r key value; do
-  case $key in mode) mode=$value ;; guard) guard=$value ;; esac
+  case $key in mode) mode=$value ;; guard) guard=$value ;; listed) listed=$value ;; esac
 done
 exec </dev/null
 
@@ -139,6 +140,11 @@ minor_upgrades() {
       if (minor(old) != minor($2)) printf "%s%s would move from %s to %s", n++ ? ", " : "", $1, old, $2
     }'
 }
+
+if [ "$mode:${listed-}" = download:true ]; then
+  ${tool}_download
+  exit 0
+fi
 
 ${tool}_refresh
 before=$(${tool}_installed)

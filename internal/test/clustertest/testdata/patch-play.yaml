@@ -42,6 +42,12 @@
           until: service is success
           retries: 240
 
+        - name: Watch the service for as long as ncnctl does
+          when: watch_seconds is defined
+          block:
+            - ansible.builtin.pause: {seconds: "{{ watch_seconds }}"}
+            - ansible.builtin.command: systemctl is-active nginx
+
         - name: Join HAProxy
           ansible.builtin.shell: >-
             haproxy-pool join web {{ inventory_hostname }} && haproxy-pool is-up web {{ inventory_hostname }}
