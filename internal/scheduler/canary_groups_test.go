@@ -8,12 +8,13 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/job/rollout"
+	"github.com/ncnkit/lifecycle/journal"
 )
 
 func TestPreviewOfCanaryPerGroup(t *testing.T) {
 	r := &Rollout{}
 	r.Hosts, r.Group = []string{"a1", "a2", "b1", "b2"}, func(host string) string { return host[:1] }
-	r.Policy = rollout.Policy{Canary: 1, CanaryPerGroup: true, MaxConcurrent: 9}
+	r.Policy, r.CanaryPerGroup = rollout.Policy{Canary: 1, MaxConcurrent: 9}, true
 	sim, err := r.newSimulation(time.Now(), nil)
 	require.NoError(t, err)
 
@@ -24,8 +25,40 @@ func TestPreviewOfCanaryPerGroup(t *testing.T) {
 	}
 }
 
-// TestCanaryPerGroup runs a1 to a3 and b1 to b3, and notes what starts together and where the health
-// gates are. A host ends as its entry in ends says, or else as done.
+func TestGroupWithNothingToDoDoesNotSoak(t *testing.T) {
+	for name, isIdle := range map[string]bool{"idle": true, "changed": false} {
+		t.Run(name, func(t *testing.T) {
+			policy := rollout.Policy{Canary: 1, Waves: rollout.Waves{Soak: lifecycle.Duration(time.Hour)}}
+			now := time.Now()
+			s := State{canaryPerGroup: true, Hosts: []HostState{
+				{Host: "a1", Group: "a", Started: now, Ended: now, Outcome: lifecycle.OutcomeDone},
+				{Host: "b1", Group: "b"},
+			}}
+			s.Hosts[0].hasNotTestedChange = isIdle
+
+			d := Decide(policy, s, now)
+
+			require.Equal(t, isIdle, d.CheckHealth, d.Reasons)
+		})
+	}
+}
+
+func TestStoredRolloutKeepsItsCanaries(t *testing.T) {
+	const released = `"policy":{"canary":1},"hosts":["a1","b1"],"groups":["a","b"]`
+	for stored, isCanary := range map[string]bool{released: false, released + `,"canaryPerGroup":true`: true} {
+		plan := &journal.PlanRecord{Kind: planKindOfJob(Job{}), Args: []byte("{" + stored + "}")}
+		status, err := statusFromRecords([]journal.Record{{Plan: plan}}, nil)
+		require.NoError(t, err)
+
+		got, err := status.IsCanary("b1")
+
+		require.NoError(t, err)
+		require.Equal(t, isCanary, got, stored)
+	}
+}
+
+// TestCanaryPerGroup runs a1 to a3 and b1 to b3, and notes what starts together and where the
+// health gates are. A host ends as its entry in ends says, or else as done.
 func TestCanaryPerGroup(t *testing.T) {
 	idle := func(h *HostState) { h.hasNotTestedChange = true }
 	deferred := func(h *HostState) { h.Outcome = lifecycle.OutcomeDeferred }
@@ -55,11 +88,11 @@ func TestCanaryPerGroup(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			args := planArgs{
 				Hosts: []string{"a1", "a2", "a3", "b1", "b2", "b3"}, Groups: []string{"a", "a", "a", "b", "b", "b"},
-				Policy: rollout.Policy{Canary: 1, CanaryPerGroup: true, MaxConcurrent: 9},
+				Policy: rollout.Policy{Canary: 1, MaxConcurrent: 9}, CanaryPerGroup: true,
 			}
 			args.Policy.Budget.Total = rollout.IntOrPercent{Count: 5}
 			s, now, got := args.initialState(), time.Now(), ""
-			dec, err := newDecider(args.Policy, s.Hosts)
+			dec, err := newDecider(args.Policy, &s)
 			require.NoError(t, err)
 
 			for range 30 {

@@ -17,7 +17,7 @@ func (r *Rollout) Check() error {
 	if err != nil {
 		return lifecycle.Wrap(err, "")
 	}
-	_, err = newDecider(args.Policy, args.initialState().Hosts)
+	_, err = newDecider(args.Policy, new(args.initialState()))
 	return lifecycle.Wrap(err, "")
 }
 

@@ -20,7 +20,7 @@ type Estimate struct {
 func (s Status) Estimate(now time.Time) (e Estimate) {
 	state := &s.Hosts
 	usual := state.medianTimesByGroup()
-	dec, err := newDecider(s.Policy, state.Hosts)
+	dec, err := newDecider(s.Policy, state)
 	if err != nil || len(usual) == 0 || cmp.Or(state.Paused, state.Halted, state.Canceled) != "" {
 		return e
 	}
@@ -68,7 +68,7 @@ type queue struct{ wave, group, width int }
 
 func (dec *decider) queueOf(i int) queue {
 	q := queue{wave: max(dec.wave[i], dec.counts.lastOpenedWave), width: min(dec.width, dec.maxUnavailable)}
-	if dec.Serial {
+	if dec.Serial || dec.canaryPerGroup {
 		q.group = dec.group[i]
 		q.width = min(q.width, cmp.Or(dec.groupWidth[q.group], q.width))
 	}

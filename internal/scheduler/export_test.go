@@ -8,12 +8,15 @@ import (
 
 // Decider returns [Decide] for one policy and one list of hosts, which are prepared once.
 func Decider(p rollout.Policy, s *State) (func(time.Time) Decision, error) {
-	r, err := newDecider(p, s.Hosts)
+	r, err := newDecider(p, s)
 	if err != nil {
 		return nil, err
 	}
 	return func(now time.Time) Decision { return r.decideNext(s, now) }, nil
 }
+
+// SetCanaryPerGroup stands in for [rollout.Rollout.CanaryPerGroup].
+func (s *State) SetCanaryPerGroup(isSet bool) { s.canaryPerGroup = isSet }
 
 // WindowAt reports whether one of the windows is open, and a time until which the result is valid.
 func WindowAt(now time.Time, all ...rollout.Window) (bool, time.Time, error) {

@@ -17,7 +17,7 @@ func (r *Rollout) CheckHandover(s Status, now time.Time) error {
 	state := s.Hosts
 	state.Hosts = slices.Clone(state.Hosts)
 	r.markHosts(&state)
-	rules, err := newDecider(s.Policy, state.Hosts)
+	rules, err := newDecider(s.Policy, &state)
 	if err != nil {
 		return nil //nolint:nilerr // whichever process runs the rollout reports this error
 	}

@@ -24,6 +24,7 @@ type modelHost struct {
 	deferred        bool
 	failed, skipped bool
 	held            bool
+	isCanary        bool
 	out             bool   // unavailable for a reason outside the rollout
 	by              string // who took it out of service; empty if it is broken
 	group           int
@@ -50,13 +51,13 @@ type modelEvent struct {
 // rolloutModel is a rollout without I/O. The seed determines all events; Decide determines which
 // hosts start when.
 type rolloutModel struct {
-	replacedCanaries int
-	rng              *rand.Rand
-	policy           rollout.Policy
-	windowSet        int // index into windowSets; -1 for no windows
-	base             time.Time
-	hosts            []modelHost
-	others           int // unavailable hosts outside the rollout
+	canaryPerGroup bool
+	rng            *rand.Rand
+	policy         rollout.Policy
+	windowSet      int // index into windowSets; -1 for no windows
+	base           time.Time
+	hosts          []modelHost
+	others         int // unavailable hosts outside the rollout
 
 	events    []modelEvent
 	unhealthy [][2]int64 // Health fails from, until
@@ -223,6 +224,9 @@ func newRolloutModel(seed, shuffle uint64) *rolloutModel {
 		m.base, p.Windows = windowSets[m.windowSet].base, windowSets[m.windowSet].windows
 	}
 
+	m.canaryPerGroup = p.Canary > 0 && seed%2 == 0
+	m.state.SetCanaryPerGroup(m.canaryPerGroup)
+
 	failing := []int{0, 0, 3, 20}[rng.IntN(4)]
 	coarse := int64(1 + rng.IntN(2)*299) // makes many things happen at one time
 	span := int64(max(1, n/max(1, p.MaxConcurrent))) * 1200
@@ -232,7 +236,7 @@ func newRolloutModel(seed, shuffle uint64) *rolloutModel {
 			started: never, ended: never, group: rng.IntN(groups), takes: coarse * (1 + rng.Int64N(1800)/coarse),
 			fails: withProbability(rng, failing),
 		}
-		if p.Serial {
+		if p.Serial || m.canaryPerGroup {
 			h.group = i * groups / n
 		}
 		m.hosts = append(m.hosts, h)
@@ -333,7 +337,7 @@ func (m *rolloutModel) skipHost(i int) {
 		h.skipped, s.Outcome = true, lifecycle.OutcomeSkipped
 		h.ended, s.Ended = m.now, m.timeAt(m.now)
 		h.held, s.Held = false, ""
-		m.replaceCanaries()
+		m.assignWaves()
 	}
 }
 
@@ -356,31 +360,35 @@ func expectedHostCount(a rollout.IntOrPercent, n, none int) int {
 	return out
 }
 
-// assignWaves gives every host its wave: canaries, then waves of equal size.
+// assignWaves gives every host its wave: canaries, then waves of equal size. With canaryPerGroup,
+// that starts over in each group.
 func (m *rolloutModel) assignWaves() {
 	n, p := len(m.hosts), m.policy
-	p.Canary += m.replacedCanaries
-	m.waves = nil
 	if p.Waves.Size == (rollout.IntOrPercent{}) && p.Canary == 0 && p.Waves.Soak > 0 {
 		p.Waves.Size.Count = max(1, p.MaxConcurrent)
 	}
 
-	wave := 0
-	take := func(k int) {
-		for ; k > 0 && len(m.waves) < n; k-- {
-			m.waves = append(m.waves, wave)
+	m.waves = nil
+	wave, missingCanaries, room := -1, 0, 0
+	for i := range m.hosts {
+		h := &m.hosts[i]
+		if i == 0 || m.canaryPerGroup && h.group != m.hosts[i-1].group {
+			missingCanaries, room = p.Canary, 0
+			wave += min(p.Canary, 1)
 		}
-		wave++
-	}
 
-	if p.Canary > 0 {
-		take(p.Canary)
-	}
-	if p.Waves.Size == (rollout.IntOrPercent{}) {
-		take(n)
-	}
-	for len(m.waves) < n {
-		take(expectedHostCount(p.Waves.Size, n, 0))
+		h.isCanary = missingCanaries > 0
+		switch {
+		case h.isCanary && (h.deferred || h.skipped): // the next host replaces it
+		case h.isCanary:
+			missingCanaries--
+		case room == 0:
+			wave++
+			room = expectedHostCount(p.Waves.Size, n, n) - 1
+		default:
+			room--
+		}
+		m.waves = append(m.waves, wave)
 	}
 }
 
@@ -389,13 +397,18 @@ type modelSummary struct {
 	running, unavailable, opened int
 	inGroup                      [8]int
 	lastEnd                      int64
-	openBelow                    int  // the lowest wave with a host that neither ended nor is set aside
-	canaryOpen                   bool // a canary has not ended
-	turn                         int  // the only group that may continue; -1 for any
+	openBelow                    int // the lowest wave with a host that neither ended nor is set aside
+	openCanary                   int // the lowest wave with a canary that has not ended
+	turn                         int // the only group that may continue; -1 for any
 }
 
 func (m *rolloutModel) summarizeHosts() modelSummary {
-	s := modelSummary{lastEnd: never, openBelow: 1 << 30, turn: -1, unavailable: m.others}
+	s := modelSummary{lastEnd: never, openBelow: 1 << 30, openCanary: 1 << 30, turn: -1, unavailable: m.others}
+
+	// What a later group has tested opens no wave for the first group that has a host to start.
+	next := slices.IndexFunc(m.hosts, func(h modelHost) bool { return h.isWaiting() && !h.isSetAside() })
+	isLaterGroup := func(h *modelHost) bool { return m.canaryPerGroup && next >= 0 && h.group > m.hosts[next].group }
+
 	for i := range m.hosts {
 		h := &m.hosts[i]
 		if h.isRunning() {
@@ -406,15 +419,17 @@ func (m *rolloutModel) summarizeHosts() modelSummary {
 			s.unavailable++
 		}
 		if h.started != never {
-			s.opened = max(s.opened, m.waves[i])
 			s.lastEnd = max(s.lastEnd, h.ended)
+		}
+		if h.started != never && !isLaterGroup(h) {
+			s.opened = max(s.opened, m.waves[i])
 		}
 		blocksLaterWaves := h.isRunning() || !h.isSetAside()
 		if h.ended == never && blocksLaterWaves {
 			s.openBelow = min(s.openBelow, m.waves[i])
 		}
-		if h.ended == never && i < m.policy.Canary+m.replacedCanaries {
-			s.canaryOpen = true
+		if h.ended == never && h.isCanary {
+			s.openCanary = min(s.openCanary, m.waves[i])
 		}
 	}
 	return s
@@ -430,7 +445,7 @@ func (m *rolloutModel) isWaveOpen(s *modelSummary, wave int) bool {
 		return true
 	}
 	soaked := s.lastEnd == never || m.now >= s.lastEnd+int64(time.Duration(m.policy.Waves.Soak)/time.Second)
-	return s.openBelow == wave && s.running == 0 && !s.canaryOpen && soaked
+	return s.openBelow == wave && s.running == 0 && s.openCanary >= wave && soaked
 }
 
 // findCurrentGroup sets s.turn if groups run one after the other.
@@ -473,7 +488,7 @@ func (m *rolloutModel) ruleBlockingHost(s *modelSummary, i int) string {
 	switch {
 	case !m.isWaveOpen(s, m.waves[i]):
 		return "waves"
-	case m.waves[i] > max(s.opened, m.healthy):
+	case m.waves[i] > max(s.opened, m.healthy), m.canaryPerGroup && s.opened < m.waves[i] && m.waves[i] < m.healthy:
 		return "health gate"
 	case !m.isWindowOpen(m.now):
 		return "windows"
@@ -530,8 +545,8 @@ func (m *rolloutModel) ruleBlockingAllStarts() string {
 // isBudgetExceeded reports whether more hosts failed than the policy accepts.
 func (m *rolloutModel) isBudgetExceeded() bool {
 	tried, failed := 0, 0
-	for i, h := range m.hosts {
-		if h.failed && i < m.policy.Canary+m.replacedCanaries {
+	for _, h := range m.hosts {
+		if h.failed && h.isCanary {
 			return true
 		}
 		if h.skipped || h.deferred {
@@ -850,17 +865,5 @@ func (m *rolloutModel) deferHost(name string) {
 
 	h.deferred, h.ended = true, m.now
 	m.state.Hosts[i].Outcome, m.state.Hosts[i].Ended = lifecycle.OutcomeDeferred, m.timeAt(m.now)
-	m.replaceCanaries()
-}
-
-func (m *rolloutModel) replaceCanaries() {
-	m.replacedCanaries = 0
-	for k, canaries := 0, 0; k < len(m.hosts) && canaries < m.policy.Canary; k++ {
-		if m.hosts[k].deferred || m.hosts[k].skipped {
-			m.replacedCanaries++
-		} else {
-			canaries++
-		}
-	}
 	m.assignWaves()
 }

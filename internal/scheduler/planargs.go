@@ -21,6 +21,8 @@ type planArgs struct {
 	Hosts  []string       `json:"hosts"`
 	Groups []string       `json:"groups,omitempty"` // by host; empty when all are in one group
 	Job    Job            `json:"job,omitzero"`
+
+	CanaryPerGroup bool `json:"canaryPerGroup,omitempty"`
 }
 
 // buildPlanArgs checks the rollout and sorts its hosts into the order of their start.
@@ -36,6 +38,7 @@ func (r *Rollout) buildPlanArgs() (planArgs, error) {
 		return args, nil
 	}
 
+	args.CanaryPerGroup = r.CanaryPerGroup && r.Policy.Canary > 0
 	order := map[string]int{}
 	groups := make(map[string]string, len(args.Hosts))
 	for _, host := range args.Hosts {
@@ -101,7 +104,7 @@ func (a planArgs) toPlanRecord(id string) (*journal.PlanRecord, error) {
 }
 
 func (a planArgs) initialState() State {
-	s := State{Hosts: make([]HostState, len(a.Hosts)), canaryPerGroup: a.Policy.CanaryPerGroup}
+	s := State{Hosts: make([]HostState, len(a.Hosts)), canaryPerGroup: a.CanaryPerGroup}
 	for i, h := range a.Hosts {
 		s.Hosts[i].Host = h
 		if len(a.Groups) > 0 {

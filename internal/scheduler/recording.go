@@ -130,7 +130,7 @@ func (c *coordinator) acquireLease(ctx context.Context, plan *journal.PlanRecord
 }
 
 func (c *coordinator) initState(args planArgs, s State) (err error) {
-	c.rules, err = newDecider(args.Policy, s.Hosts)
+	c.rules, err = newDecider(args.Policy, &s)
 	if err != nil {
 		return err
 	}
