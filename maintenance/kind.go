@@ -6,6 +6,7 @@ import (
 	"uuid"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/jobscope"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -107,7 +108,7 @@ func (Session) JobKind() string { return "maintenance" }
 func (c Config) updateSession(
 	ctx context.Context, old job.Status, session *Session, _ sessionFacts,
 ) (sessionFacts, error) {
-	facts, err := c.resolveSession(ctx, session)
+	facts, err := c.resolveSession(jobscope.WithUpdate(ctx), session)
 	if err != nil {
 		return facts, err
 	}

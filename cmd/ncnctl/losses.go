@@ -72,7 +72,7 @@ func (a *app) checkCanShowLosses(accept acceptFlags, confirm confirmFlag) error 
 // refusalWithAdvice returns the refusal of a preview with its losses and advice, or nil.
 func (a *app) refusalWithAdvice(p job.Preview) error {
 	details := ncn.PreviewDetailsOf(p)
-	if p.Err() == nil || details == nil {
+	if p.Err() == nil || details == nil || errors.As(p.Err(), new(*ncn.NodesDownError)) {
 		return p.Err()
 	}
 

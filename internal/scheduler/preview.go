@@ -38,6 +38,27 @@ func (r *Rollout) Width() int {
 	return sim.width
 }
 
+// IsBlockedByLimit reports whether the hosts in out use up Policy.MaxUnavailable, so that the
+// rollout would wait without ever starting a node. Unlike Preview, it stops at the first start.
+func (r *Rollout) IsBlockedByLimit(out ...lifecycle.Disruption) bool {
+	sim, err := r.newSimulation(time.Now(), out)
+	if err != nil {
+		return false
+	}
+	for {
+		started, d := sim.startHosts()
+		if len(started) == 0 {
+			return d.Blocked && SuggestedLimit(d.Reasons) > 0
+		}
+		if slices.ContainsFunc(started, IsNode) {
+			return false
+		}
+		for _, host := range started {
+			sim.endHost(host)
+		}
+	}
+}
+
 func (s *simulation) run() rollout.Schedule {
 	for {
 		started, d := s.startHosts()
@@ -80,7 +101,7 @@ func (r *Rollout) newSimulation(now time.Time, out []lifecycle.Disruption) (*sim
 	}
 
 	sim := &simulation{state: args.initialState(), now: now, isOutAfterRun: r.IsOutAfterRun}
-	sim.rules, err = newDecider(args.Policy, sim.state.Hosts)
+	sim.rules, err = newDecider(args.Policy, &sim.state)
 	if err != nil {
 		return nil, err
 	}

@@ -108,6 +108,7 @@ func TestDeadHostUsesUpTheLimitOfALargeSlowPool(t *testing.T) {
 	for name, tt := range tests {
 		rig.Subtest(t, name, sshOnly(tt.size), func(t *testing.T, f *rig.Fixture) {
 			f.Site.Limits.DisruptionDeadline = 20 * time.Minute
+			submitRollout(f, listHosts(tt.size)...)
 			f.Site.Exec = slowNetwork{Runner: f.Site.Exec, latency: tt.latency}
 			f.Machine(tt.dead).PowerOff()
 			f.Wait(time.Minute)

@@ -136,6 +136,7 @@ func TestProgramsWithSeparateJournalsShareTheLimit(t *testing.T) {
 func TestDeadHostCountsAgainstTheLimit(t *testing.T) {
 	rig.Run(t, sshOnly(2), func(t *testing.T, f *rig.Fixture) {
 		f.Site.Limits.DisruptionDeadline = time.Hour
+		submitRollout(f, "host1", "host2")
 		f.Machine("host2").PowerOff()
 		f.Wait(time.Minute)
 

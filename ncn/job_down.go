@@ -1,0 +1,201 @@
+package ncn
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/disruption"
+	"github.com/ncnkit/lifecycle/internal/jobscope"
+	"github.com/ncnkit/lifecycle/internal/printable"
+	"github.com/ncnkit/lifecycle/internal/scheduler"
+)
+
+// This file refuses a new job that could only wait for nodes that are already down.
+
+// NodesDownError means that a new job could start no node, because nodes that are down use up its
+// limit of unavailable nodes. They have no maintenance lock, so no job is going to return them. The
+// kind is Precondition.
+//
+// To go on without those nodes, apply both Exclude and MaxUnavailable. If neither is set, the nodes
+// have to be repaired first.
+type NodesDownError struct {
+	Down []lifecycle.Disruption
+	// Exclude lists the nodes to remove from [Spec].Hosts: those that are down, the rest of their
+	// [Group].OneAtATime groups, and the groups that would wait for that rest.
+	Exclude []string
+	// MaxUnavailable is the limit that the job needs, or 0 to keep its limit. A Kubernetes node
+	// counts against the limit even if it is not part of the job.
+	MaxUnavailable int
+}
+
+// Flags returns Exclude and MaxUnavailable as arguments of ncnctl.
+func (e *NodesDownError) Flags() (args []string) {
+	if len(e.Exclude) > 0 {
+		args = append(args, "--exclude", strings.Join(e.Exclude, ","))
+	}
+	if e.MaxUnavailable > 0 {
+		args = append(args, "--max-unavailable", strconv.Itoa(e.MaxUnavailable))
+	}
+	return args
+}
+
+// Error names the nodes and the way to go on without them.
+func (e *NodesDownError) Error() string {
+	var down []string
+	for _, d := range e.Down {
+		down = append(down, d.String())
+	}
+	text := "no node can start, because nodes that are down use up the limit of unavailable nodes: " +
+		printable.JoinReasons(down)
+	if len(e.Flags()) == 0 {
+		return text + "; repair them first, because the other selected nodes cannot go on without them"
+	}
+	return fmt.Sprintf("%s; repair them, or add %s", text, strings.Join(e.Flags(), " "))
+}
+
+// checkDownNodesLeaveRoom returns a [NodesDownError] if a new job would wait until its deadline. It
+// leaves failed reads to the job, which retries them. planned has the nodes that were planned
+// already, if any.
+func (b batch) checkDownNodesLeaveRoom(ctx context.Context, planned []NodePreview) error {
+	startsNow := b.spec.Policy.MayStartAt(b.site.currentTime()) // otherwise the nodes may be back in time
+	if !b.countsDisruptions() || b.isIdle || !startsNow || jobscope.IsUpdate(ctx) {
+		return nil
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, planTimeout)
+	defer cancel()
+	down, others := b.listDownNodes(ctx)
+	if len(down) < b.limitFor(hostsOf(b.nodes())) {
+		return nil
+	}
+
+	r := &scheduler.Rollout{Rollout: *b.newRollout()}
+	r.Deferred = b.listUnrepairable(ctx, down, planned)
+	if !r.IsBlockedByLimit(down...) || b.overlapsOpenJob(ctx) {
+		return nil
+	}
+	return lifecycle.Precondition.Errorf("%w", b.newNodesDownError(ctx, down, others))
+}
+
+func (b batch) limitFor(hosts []string) int {
+	b.spec.Hosts = hosts
+	return b.site.limitsOf(b.spec, "").Total
+}
+
+// listDownNodes returns the unavailable nodes that nobody has taken out of service or is working
+// on, or none if that is unknown. others is the number of the remaining unavailable nodes.
+func (b batch) listDownNodes(ctx context.Context) (down []lifecycle.Disruption, others int) {
+	pool := b.newPoolProber()
+	out, err := (&turns{batch: b, pool: pool}).mergeWithLockTable(ctx,
+		func(ctx context.Context) ([]lifecycle.Disruption, error) {
+			out, err := readWithTimeout(ctx, b.site.listUnavailable)
+			if err != nil {
+				return nil, err
+			}
+			unreachable, err := pool.listUnreachable(ctx)
+			for _, d := range unreachable { // its own reason advises a skip, which needs a job
+				out = append(out, lifecycle.Disruption{Host: d.Host, Reason: "unreachable: " + pool.causes[d.Host]})
+			}
+			return out, err
+		})
+	if err != nil || len(out) == 0 {
+		return nil, 0
+	}
+
+	table, err := disruption.Read(ctx, b.site.lockStore())
+	if err != nil {
+		return nil, 0
+	}
+	down = slices.DeleteFunc(slices.Clone(out), func(d lifecycle.Disruption) bool {
+		return d.By != "" || table.Lock(d.Host) != nil || table.Holder(d.Host) != nil || table.Drain(d.Host) != nil
+	})
+	return down, len(out) - len(down)
+}
+
+// listUnrepairable returns why the job would leave each of its nodes that are down as it is. A
+// rebuild may only lack an operator's consent, so it counts as a repair.
+func (b batch) listUnrepairable(
+	ctx context.Context, down []lifecycle.Disruption, planned []NodePreview,
+) map[string]error {
+	if b.spec.Op.Rebuilds() {
+		return nil
+	}
+
+	isDown := map[string]bool{}
+	for _, d := range down {
+		isDown[d.Host] = true
+	}
+	if planned == nil {
+		members := slices.DeleteFunc(b.nodes(), func(m batchMember) bool { return !isDown[m.Host] })
+		planned = mapParallel(members, func(m batchMember) NodePreview { return b.previewNode(ctx, m) })
+	}
+
+	refusals := map[string]error{}
+	for _, n := range planned {
+		if isDown[n.Node] && n.Err != nil {
+			refusals[n.Node] = n.Err
+		}
+	}
+	return refusals
+}
+
+// overlapsOpenJob reports whether the request would join an open job, or conflict with one.
+func (b batch) overlapsOpenJob(ctx context.Context) bool {
+	if b.site.Journal == nil {
+		return false
+	}
+	claimed, _ := b.site.listNodesOfOpenJobs(ctx) // the admission reports the error
+	return slices.ContainsFunc(b.members, func(m batchMember) bool { return m.isNode() && claimed[m.Host] != nil })
+}
+
+// newNodesDownError works out how the request can go on. others is the number of nodes that are
+// unavailable for other reasons.
+func (b batch) newNodesDownError(ctx context.Context, down []lifecycle.Disruption, others int) *NodesDownError {
+	isDown, cannotSpare := map[string]bool{}, map[string]bool{}
+	stillCounted, hasDownMaster := others, false
+	for _, d := range down {
+		node, _ := b.site.findNode(ctx, d.Host) // Kubernetes may have nodes that the inventory lacks
+		isDown[d.Host] = true
+		hasDownMaster = hasDownMaster || node.Role == lifecycle.Master
+		if node.Role != lifecycle.Standalone {
+			stillCounted++
+		}
+		if b.site.Groups[node.Group].OneAtATime && b.spec.Op.servicesNode() && !b.spec.Waive.hasWaiver(checkGroup) {
+			cannotSpare[node.Group] = true
+		}
+	}
+
+	refusal := &NodesDownError{Down: down}
+	isStuck := map[string]bool{} // the groups that would be deferred
+	for _, m := range b.nodes() {
+		if !isDown[m.Host] && m.Role == lifecycle.Master && hasDownMaster {
+			return refusal // the workers must not go before the masters
+		}
+		if !isDown[m.Host] && cannotSpare[m.SiteGroup] {
+			isStuck[m.Group] = true
+		}
+	}
+
+	var exclude, rest []string
+	for _, m := range b.nodes() {
+		waitsForStuckGroup := slices.ContainsFunc(m.After, func(group string) bool { return isStuck[group] })
+		if isDown[m.Host] || isStuck[m.Group] || waitsForStuckGroup {
+			exclude = append(exclude, m.Host)
+		} else {
+			rest = append(rest, m.Host)
+		}
+	}
+	if len(rest) == 0 {
+		return refusal
+	}
+
+	refusal.Exclude = exclude
+	if stillCounted >= b.limitFor(rest) {
+		refusal.MaxUnavailable = stillCounted + 1
+	}
+	return refusal
+}
