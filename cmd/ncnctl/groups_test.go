@@ -3,6 +3,7 @@ package main
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -65,6 +66,50 @@ func TestSelectionByGroupAndExclusion(t *testing.T) {
 					}
 				}
 				require.Equal(o.t, tt.rebooted, rebooted)
+			})
+		})
+	}
+}
+
+func TestAdvisedCommandGoesOnWithoutADeadHost(t *testing.T) {
+	onCluster(t, fakes.Layout{Standalone: 3, NoBMC: true}, func(o operator) {
+		o.Machine("host2").Crash()
+
+		_, dryRun := o.expect(exitRefused, "reboot --all --dry-run")
+		next := o.expectConfirmed(exitRefused, "reboot --all --confirm lab:3")
+
+		require.Contains(o.t, dryRun, "ncnctl reboot --all --dry-run --exclude host2\n")
+		o.expectConfirmed(exitOK, o.findCommand(next, "--exclude host2"))
+		require.Equal(o.t, 2, o.Machine("host1").BootCount())
+	})
+}
+
+func TestAdvisedCommandGoesOnWithoutADeadWorker(t *testing.T) {
+	onKubeadmCluster(t, false, func(o operator) {
+		o.Machine("worker2").Crash()
+		time.Sleep(5 * time.Minute)
+
+		next := o.expectConfirmed(exitRefused, "reboot --all --role worker --max-unavailable 1")
+
+		o.expectConfirmed(exitOK, o.findCommand(next, "worker --quiet --exclude worker2 --max-unavailable 2"))
+		require.Equal(o.t, 2, o.Machine("worker1").BootCount())
+	})
+}
+
+func TestPreviewSaysHowLongARunTakes(t *testing.T) {
+	const advice = "; raise --max-concurrent to shorten it"
+	tests := map[string]string{
+		"":                     "Duration: about 9m at 3m per node" + advice,
+		"--max-concurrent 2":   "Duration: about 6m at 3m per node",
+		"--max-unavailable 1":  "Duration: about 9m at 3m per node",
+		"--canary 1 --soak 1h": "each with its own canaries\nDuration: about 2h9m at 3m per node",
+	}
+	for flags, want := range tests {
+		t.Run(flags, func(t *testing.T) {
+			onGroups(t, func(o operator) {
+				stdout, _ := o.expect(exitOK, "reboot --all --dry-run "+flags)
+
+				require.Contains(o.t, stdout, want+"\n")
 			})
 		})
 	}
