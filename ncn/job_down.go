@@ -68,17 +68,17 @@ func (b batch) checkDownNodesLeaveRoom(ctx context.Context, planned []NodePrevie
 
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
-	down, others := b.listDownNodes(ctx)
+	down, out := b.listDownNodes(ctx)
 	if len(down) < b.limitFor(hostsOf(b.nodes())) {
 		return nil
 	}
 
 	r := &scheduler.Rollout{Rollout: *b.newRollout()}
 	r.Deferred = b.listUnrepairable(ctx, down, planned)
-	if !r.IsBlockedByLimit(down...) || b.overlapsOpenJob(ctx) {
+	if !r.IsBlockedByLimit(out...) || b.overlapsOpenJob(ctx) {
 		return nil
 	}
-	return lifecycle.Precondition.Errorf("%w", b.newNodesDownError(ctx, down, others))
+	return lifecycle.Precondition.Errorf("%w", b.newNodesDownError(ctx, down, len(out)-len(down)))
 }
 
 func (b batch) limitFor(hosts []string) int {
@@ -87,8 +87,8 @@ func (b batch) limitFor(hosts []string) int {
 }
 
 // listDownNodes returns the unavailable nodes that nobody has taken out of service or is working
-// on, or none if that is unknown. others is the number of the remaining unavailable nodes.
-func (b batch) listDownNodes(ctx context.Context) (down []lifecycle.Disruption, others int) {
+// on, or none if that is unknown. out has all unavailable nodes.
+func (b batch) listDownNodes(ctx context.Context) (down, out []lifecycle.Disruption) {
 	pool := b.newPoolProber()
 	out, err := (&turns{batch: b, pool: pool}).mergeWithLockTable(ctx,
 		func(ctx context.Context) ([]lifecycle.Disruption, error) {
@@ -103,17 +103,17 @@ func (b batch) listDownNodes(ctx context.Context) (down []lifecycle.Disruption, 
 			return out, err
 		})
 	if err != nil || len(out) == 0 {
-		return nil, 0
+		return nil, nil
 	}
 
 	table, err := disruption.Read(ctx, b.site.lockStore())
 	if err != nil {
-		return nil, 0
+		return nil, nil
 	}
 	down = slices.DeleteFunc(slices.Clone(out), func(d lifecycle.Disruption) bool {
 		return d.By != "" || table.Lock(d.Host) != nil || table.Holder(d.Host) != nil || table.Drain(d.Host) != nil
 	})
-	return down, len(out) - len(down)
+	return down, out
 }
 
 // listUnrepairable returns why the job would leave each of its nodes that are down as it is. A

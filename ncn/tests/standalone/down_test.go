@@ -109,6 +109,16 @@ func TestDeadHostDoesNotRefuseEveryJob(t *testing.T) {
 
 		require.ElementsMatch(t, []string{"host1", "host3"}, listRebooted(f))
 	})
+	rig.Subtest(t, "the job repairs another host", sshOnly(3), func(t *testing.T, f *rig.Fixture) {
+		repair := f.AddFailingCheck(ncn.Return, "host1")
+		require.Error(t, f.Reboot("host1"))
+		repair()
+		f.Machine("host2").Crash()
+
+		_, err := f.Jobs().Submit(t.Context(), spec)
+
+		require.NoError(t, err)
+	})
 	rig.Subtest(t, "the job starts tomorrow", sshOnly(3), func(t *testing.T, f *rig.Fixture) {
 		f.Machine("host2").Crash()
 		later := spec
