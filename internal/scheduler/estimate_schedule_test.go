@@ -24,7 +24,9 @@ func TestEstimateSchedule(t *testing.T) {
 		"the groups are narrower": {rollout.Policy{MaxConcurrent: 2, MaxPerGroup: 1}, 4, false},
 		"group by group":          {rollout.Policy{MaxConcurrent: 8, Serial: true}, 2, false},
 		"a slow group goes first": {
-			rollout.Policy{MaxConcurrent: 4, MaxByGroup: map[string]int{"a": 1}, After: map[string][]string{"b": {"a"}}},
+			rollout.Policy{
+				MaxConcurrent: 4, MaxByGroup: map[string]int{"a": 1}, After: map[string][]string{"b": {"a"}},
+			},
 			5, false,
 		},
 		"a canary for each group": {rollout.Policy{MaxConcurrent: 3, Canary: 1, Waves: soak}, 304, false},
