@@ -90,7 +90,11 @@ func (b batch) limitFor(hosts []string) int {
 // on, or none if that is unknown. out has all unavailable nodes.
 func (b batch) listDownNodes(ctx context.Context) (down, out []lifecycle.Disruption) {
 	pool := b.newPoolProber()
-	out, err := (&turns{batch: b, pool: pool}).mergeWithLockTable(ctx,
+	ts := &turns{batch: b, byHost: map[string]batchMember{}}
+	for _, m := range b.members {
+		ts.byHost[m.Host] = m
+	}
+	out, err := ts.mergeWithLockTable(ctx,
 		func(ctx context.Context) ([]lifecycle.Disruption, error) {
 			out, err := readWithTimeout(ctx, b.site.listUnavailable)
 			if err != nil {

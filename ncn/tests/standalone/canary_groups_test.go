@@ -22,7 +22,8 @@ func inMixedPool(t *testing.T, name string, test func(*testing.T, *shop)) {
 	rig.Subtest(t, name, layout, func(t *testing.T, f *rig.Fixture) {
 		f.PollLessOften()
 		s := newShop(f, nil)
-		s.spec.Policy.Canary = 1
+		f.MarkRebootRequired()
+		s.spec.If, s.spec.Policy.Canary = f.Spec.If, 1
 		s.spec.Policy.Waves = rollout.Waves{Soak: lifecycle.Duration(30 * time.Minute)}
 		test(t, s)
 	})

@@ -88,7 +88,9 @@ func TestNewJobIsRefusedIfDeadNodesUseUpItsLimit(t *testing.T) {
 			})
 			spec.Policy.MaxUnavailable.Count = refusal.MaxUnavailable
 			require.NoError(t, f.Jobs().Run(t.Context(), spec, job.WithID("january")))
-			require.ElementsMatch(t, spec.Hosts, listRebooted(f))
+			for _, host := range spec.Hosts {
+				require.Equal(t, 2, f.Machine(host).BootCount(), host)
+			}
 		})
 	}
 }
