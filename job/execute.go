@@ -8,6 +8,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/engine"
+	"github.com/ncnkit/lifecycle/internal/jobscope"
 	"github.com/ncnkit/lifecycle/internal/scheduler"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
@@ -92,7 +93,7 @@ func (s *Service) executeJob(ctx context.Context, j scheduler.Status) error {
 	own := engine.NewConfig(s.options...) // a server acts on behalf of the submitter
 	opts := append(s.runOptions(), lifecycle.WithActor(cmp.Or(own.Actor, j.Actor)),
 		lifecycle.WithRequestID(cmp.Or(own.Request, j.Request)))
-	return r.Run(ctx, opts...)
+	return r.Run(jobscope.WithExecution(ctx), opts...)
 }
 
 // addAdmissionHooks makes the rollout apply the admission rule again before it starts hosts.

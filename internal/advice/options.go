@@ -38,6 +38,7 @@ var siteKeys = map[string]string{
 
 // optionHints maps each other setting to a hint that names its flag or command.
 var optionHints = map[string]string{
+	"Config.SudoPassword": "to give sudo a password, use -K, or the credential sudo or sudo/NODE",
 	"Consent.Disks":       "to name the disks to erase, use --disk NODE=ID",
 	"Consent.Unreachable": "to rebuild an unreachable node from its last backup, use --unreachable NODE",
 	"CurrentFiles":        "to keep the node's files, run ncnctl restore NODE --from current",

@@ -27,6 +27,7 @@ import (
 //   - [lifecycle.Unauthenticated]: the host rejected the login, or the login ended without running
 //     the script, as with nologin, a forced command or a refusal by sudo. The error quotes what the
 //     login printed. It is also the kind if sshd turns the connection away, as after failed logins.
+//     After a failed authentication with sudo, it wraps [lifecycle.ErrSudoRefused].
 //   - [lifecycle.Unavailable]: the node is unreachable, or its SSH server did not start the
 //     command.
 //   - [lifecycle.Canceled] or [lifecycle.Timeout]: ctx ended before the command was sent.
@@ -43,7 +44,7 @@ import (
 // is not sent a signal. If it keeps running, its connection accepts no new commands and is closed
 // once the other commands on it have finished. A blocked Read from cmd.Stdin may outlive Run, but
 // no new Read is started.
-func (r *Runner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (_ lifecycle.Result, err error) {
+func (r *Runner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
 	p, err := r.peerFromNode(ctx, node)
 	if err != nil {
 		return lifecycle.Result{}, err
@@ -61,18 +62,9 @@ func (r *Runner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Com
 		return lifecycle.Result{}, err
 	}
 
-	s, err := r.openSession(ctx, p, keyOverride{pins: pins, acceptUnknown: cmd.AcceptUnknownHost})
+	s, err := r.openSudoSession(ctx, p, keyOverride{pins: pins, acceptUnknown: cmd.AcceptUnknownHost}, cmd.Name)
 	if err != nil {
 		return lifecycle.Result{}, err
-	}
-	if s.usesSudo() && r.cfg.SudoPassword != nil && !cmd.AcceptUnknownHost {
-		if s.sudo, err = r.beginSudo(ctx, p); err != nil {
-			s.closeUnused()
-			return lifecycle.Result{}, err
-		}
-	}
-	if s.sudo != nil {
-		defer func() { err = s.sudo.end(err) }()
 	}
 	if cmd.Fenced {
 		if err := lifecycle.CheckLease(ctx); err != nil {

@@ -792,7 +792,7 @@ type blockingReader struct{ ctx context.Context }
 
 func (b blockingReader) Read([]byte) (int, error) { <-b.ctx.Done(); return 0, io.EOF }
 
-// The real sudo is tested by `make -C internal/test kubelets`.
+// The real sudo is tested by `make -C internal/test sudo`.
 func TestSudoRunsTheWholeScriptWithItsInput(t *testing.T) {
 	s := serveProfile(t, `sudo() { [ "$1" = -n ] && shift 2 && AS=root "$@"; }; eval "$1"`)
 
