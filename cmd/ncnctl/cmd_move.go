@@ -39,12 +39,12 @@ func (c *moveCmd) Run(ctx context.Context, a *app, s *sitefile.Site) error {
 	err = a.printInOutputFormat(map[string]string{"node": c.Node, "dir": dir}, func() {
 		a.stdout.printf("moved to %s:%s", c.Node, dir)
 	})
-	printAdvice(a.stderr, c.adviseAfterMove(ctx, s, dir))
+	printAdvice(a.stderr, c.adviseAfterMove(ctx, a, s, dir))
 	return err
 }
 
 // adviseAfterMove says what the installer needs on the new node, and how to continue the open jobs.
-func (c *moveCmd) adviseAfterMove(ctx context.Context, s *sitefile.Site, dir string) advice.Text {
+func (c *moveCmd) adviseAfterMove(ctx context.Context, a *app, s *sitefile.Site, dir string) advice.Text {
 	var help advice.Text
 	switch in := s.File.Installer; {
 	case in == nil:
@@ -57,16 +57,16 @@ func (c *moveCmd) adviseAfterMove(ctx context.Context, s *sitefile.Site, dir str
 
 	open, _ := s.Jobs().List(ctx, job.Filter{Open: true}) // advice is optional
 	for _, j := range open {
-		help.Next = append(help.Next, advice.Command{Line: formatSSHNcnctlCommand(c.Node, dir, "continue", j.ID)})
+		help.Next = append(help.Next, advice.Command{Line: a.formatSSHNcnctlCommand(c.Node, dir, "continue", j.ID)})
 	}
-	return help.WithNext(advice.Command{Line: formatSSHNcnctlCommand(c.Node, dir, "jobs")})
+	return help.WithNext(advice.Command{Line: a.formatSSHNcnctlCommand(c.Node, dir, "jobs")})
 }
 
 // formatSSHNcnctlCommand returns a command line that runs ncnctl over SSH, for a site that was
 // moved.
-func formatSSHNcnctlCommand(node, dir string, args ...string) string {
+func (a *app) formatSSHNcnctlCommand(node, dir string, args ...string) string {
 	list := []string{"ssh", "-t", node, "ncnctl", "--site"}
-	for _, w := range append([]string{path.Join(dir, movedSiteFile)}, args...) {
+	for _, w := range append([]string{path.Join(dir, movedSiteFile)}, a.keepSudoPasswordFlag(args)...) {
 		list = append(list, shellJoin([]string{w})) // the remote shell splits the words again
 	}
 	return shellJoin(list)

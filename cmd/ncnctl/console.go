@@ -11,8 +11,6 @@ import (
 	"github.com/jedib0t/go-pretty/v6/text"
 	"github.com/mitchellh/go-wordwrap"
 	"golang.org/x/term"
-
-	"github.com/ncnkit/lifecycle"
 )
 
 // The size that is assumed for a terminal that does not report its own.
@@ -212,15 +210,4 @@ func (c *console) drawLiveLines() {
 	if len(c.liveLines) > 0 {
 		fmt.Fprintln(c.w, strings.Join(c.liveLines, "\n"))
 	}
-}
-
-// askSudoPassword reads from the terminal, without an echo.
-func (a *app) askSudoPassword() (lifecycle.Secret, error) {
-	if !a.canAsk {
-		return lifecycle.Secret{}, lifecycle.Invalid.Errorf(
-			`--ask-sudo-password needs a terminal; add the credential "sudo" to the credentials file instead`)
-	}
-	a.stderr.printf("Password for sudo on the nodes:")
-	password, err := term.ReadPassword(int(os.Stdin.Fd()))
-	return lifecycle.NewSecret(string(password)), err
 }
