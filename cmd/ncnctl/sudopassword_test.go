@@ -13,7 +13,8 @@ const sudoSite = "ssh: {user: ops, sudo: true, key: id, knownHosts: known_hosts}
 
 func writeSudoSite(t *testing.T, keys string) string {
 	path := filepath.Join(t.TempDir(), "site.yaml")
-	text := "cluster: web\njournal: journal\ninventory: file\nnodes: {web1: {addr: 127.0.0.1}}\n" + keys
+	text := "cluster: web\njournal: journal\ninventory: file\n" +
+		"nodes: {web1: {role: standalone, addr: 127.0.0.1}}\n" + keys
 	require.NoError(t, os.WriteFile(path, []byte(text), 0o600))
 	return path
 }

@@ -25,7 +25,8 @@ import (
 
 const password = `Tr0ub4dor $&'"\3`
 
-// Without "authsucc", a success does not reset the count.
+// Without "authsucc", a success does not reset the count. As in Debian, pam_deny makes sudo-rs ask
+// again.
 const setUp = `
 useradd --create-home ops
 ssh-keygen -q -N '' -t ed25519 -f /etc/ssh/ssh_host_ed25519_key
@@ -36,7 +37,8 @@ echo 127.0.0.1 localhost >/etc/hosts
 cat >/etc/pam.d/sudo <<END
 auth requisite pam_faillock.so preauth
 auth sufficient pam_unix.so
-auth [default=die] pam_faillock.so authfail
+auth optional pam_faillock.so authfail
+auth requisite pam_deny.so
 account required pam_unix.so
 session required pam_permit.so
 END`
@@ -150,7 +152,7 @@ func startFleet(t *testing.T) *fleet {
 		f.nodes = append(f.nodes, n)
 		config += "ListenAddress " + n.Addr + "\n"
 		knownHosts += n.Name + " " + hostKey + "\n"
-		site += fmt.Sprintf("  %s: {addr: %q}\n", n.Name, n.Addr)
+		site += fmt.Sprintf("  %s: {role: standalone, addr: %q}\n", n.Name, n.Addr)
 	}
 	f.write(t, "root/etc/ssh/sshd_config", config)
 	f.write(t, "known_hosts", knownHosts)
