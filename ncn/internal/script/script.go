@@ -40,10 +40,10 @@ func NewLocalRunner(env ...string) Runner {
 	}
 }
 
-// WithJob returns a [Runner] that passes the ID of a job to its scripts, in $JOB.
-func (run Runner) WithJob(id string) Runner {
+// WithVariable returns a [Runner] that exports a variable to its scripts.
+func (run Runner) WithVariable(name, value string) Runner {
 	return func(ctx context.Context, cmd lifecycle.Command) (lifecycle.Result, error) {
-		cmd.Script = "export JOB=" + shell.Quote(id) + "; " + cmd.Script
+		cmd.Script = "export " + name + "=" + shell.Quote(value) + "; " + cmd.Script
 		return run(ctx, cmd)
 	}
 }

@@ -53,3 +53,18 @@ func TestScriptOnTheControllerGetsTheJobID(t *testing.T) {
 		require.Equal(t, "january on host1", stepsByID(p.status().Hosts[0].Steps)["action-patch"].Message)
 	})
 }
+
+func TestScriptOnTheControllerGetsTheNodesAddress(t *testing.T) {
+	rig.Run(t, twoHosts, func(t *testing.T, f *rig.Fixture) {
+		p := newPatchRun(f, "host1")
+		f.Site.ControllerExec = nil // run real processes
+		f.Site.Actions[0].Do = ncn.Script{On: ncn.Controller, Run: "printenv NODE_ADDR"}
+		node, err := f.Site.Inventory.Node(t.Context(), "host1")
+		require.NoError(t, err)
+		require.NotEmpty(t, node.Addr)
+
+		require.NoError(t, p.run())
+
+		require.Equal(t, node.Addr, stepsByID(p.status().Hosts[0].Steps)["action-patch"].Message)
+	})
+}
