@@ -21,7 +21,7 @@ func (p webPool) runPatchScenarios(t *testing.T) {
 	f.runFleetScenario(t, "killed", []string{"host1", "host3"}, f.finishAfterKills)
 	f.runFleetScenario(t, "failed database", nil, f.stopAtAFailedDatabase)
 	f.runFleetScenario(t, "dnf", nil, f.patchWithDnf)
-	f.runFleetScenario(t, "blocked", nil, f.haltForFreezesAndAlerts) // ends Alertmanager
+	f.runFleetScenario(t, "blocked", nil, f.haltForFreezesAndAlerts) // ends Alertmanager and Prometheus
 }
 
 // runFleetScenario is runScenario with the example's site. No silence of a job may remain.
@@ -68,8 +68,10 @@ func (f *fleet) finishAfterKills(t *testing.T) {
 	})
 
 	resolve := f.fireAlert(t, "pg1:9100", "critical")
+	defer f.fireAlert(t, pg1.Addr+":9100", "warning")()
 	defer f.fireAlert(t, "pg10:9100", "warning")()
-	require.Equal(t, []string{"pg10:9100"}, f.listPaging(t), "only pg1 is silenced")
+	defer f.fireAlert(t, pg1.Addr+"0:9100", "warning")()
+	require.ElementsMatch(t, []string{"pg10:9100", pg1.Addr + "0:9100"}, f.listPaging(t), "only pg1 is silenced")
 	silences := f.listSilences(t, "ncnctl")
 	require.Len(t, silences, 1)
 	require.Contains(t, silences[0].Comment, "february")
@@ -174,5 +176,11 @@ func (f *fleet) haltForFreezesAndAlerts(t *testing.T) {
 		f.alertmanager.kill()
 
 		requireHalt(t, "blind", "Failed to connect")
+	})
+
+	runOrStop(t, "no Prometheus", func(t *testing.T) {
+		f.prometheus.Close()
+
+		requireHalt(t, "deaf", "Prometheus is not ready")
 	})
 }
