@@ -22,6 +22,12 @@ import (
 // nil without a Config.ConfigFile.
 type hostSettings map[string][]string
 
+// These entries of hostSettings are ours. No keyword has a space.
+const (
+	dirKey     = "working directory" // Config.Dir
+	ownFileKey = "own file"          // the -F of Config.HostArgs, which also applies to jump hosts
+)
+
 // unknownHost is a name that no Host block lists, so it gets only the settings for all hosts.
 const unknownHost = "unknown.invalid"
 
@@ -55,11 +61,7 @@ func (r *Runner) applyConfigFile(ctx context.Context, p *peer, addressHasPort bo
 // returns those for its address, overridden by any that are specific to the name.
 func (r *Runner) lookUpPeer(ctx context.Context, p peer) (hostSettings, error) {
 	if r.cfg.HostArgs != nil {
-		args, err := r.cfg.HostArgs(ctx, p.name)
-		if err != nil {
-			return nil, err
-		}
-		return r.lookUpHost(ctx, p.host, p.port, args...)
+		return r.lookUpWithHostArgs(ctx, p)
 	}
 	byName, err := r.lookUpHost(ctx, p.name, p.port)
 	if err != nil {
@@ -101,6 +103,27 @@ func (r *Runner) lookUpPeer(ctx context.Context, p peer) (hostSettings, error) {
 	return merged, nil
 }
 
+// lookUpWithHostArgs returns the settings for the peer's address and its Config.HostArgs.
+func (r *Runner) lookUpWithHostArgs(ctx context.Context, p peer) (hostSettings, error) {
+	args, err := r.cfg.HostArgs(ctx, p.name)
+	if err != nil {
+		return nil, err
+	}
+	s, err := r.lookUpHost(ctx, p.host, p.port, args...)
+	if err != nil {
+		return nil, err
+	}
+
+	for i, arg := range args { // the last -F wins
+		if file, ok := strings.CutPrefix(arg, "-F"); ok && file != "" {
+			s[ownFileKey] = []string{file}
+		} else if ok && i+1 < len(args) {
+			s[ownFileKey] = []string{args[i+1]}
+		}
+	}
+	return s, nil
+}
+
 // defaultHostName returns the HostName that ssh prints for a name that has none. ssh reads a number
 // as an IPv4 address, and prints 0.0.0.101 for 101.
 func (r *Runner) defaultHostName(ctx context.Context, name string) string {
@@ -125,7 +148,11 @@ func (r *Runner) explicitHostName(ctx context.Context, name string) string {
 func (r *Runner) lookUpHost(ctx context.Context, host, port string, more ...string) (hostSettings, error) {
 	var args []string
 	if r.cfg.ConfigFile != filepath.Join(localAccount().HomeDir, ".ssh", "config") {
-		args = append(args, "-F", r.cfg.ConfigFile) // hides /etc/ssh/ssh_config
+		file := r.cfg.ConfigFile
+		if r.cfg.Dir != "" {
+			file, _ = filepath.Abs(file) // ssh reports a missing file
+		}
+		args = append(args, "-F", file) // hides /etc/ssh/ssh_config
 	}
 	if r.cfg.User != "" {
 		args = append(args, "-l", r.cfg.User)
@@ -152,7 +179,7 @@ func (r *Runner) askSSH(ctx context.Context, stdin string, args ...string) (host
 	ctx, cancel := r.withTimeoutUntilClosed(ctx)
 	defer cancel()
 	cmd, stderr := newDetachedCommand(ctx, "ssh", append([]string{"-G", "-T"}, args...)...)
-	cmd.Stdin = strings.NewReader(stdin)
+	cmd.Dir, cmd.Stdin = r.cfg.Dir, strings.NewReader(stdin)
 	out, err := cmd.Output()
 	switch {
 	case ctx.Err() != nil:
@@ -169,6 +196,7 @@ func (r *Runner) askSSH(ctx context.Context, stdin string, args ...string) (host
 		answer[keyword] = append(answer[keyword], value)
 	}
 	answer["host"] = args[len(args)-1:] // OpenSSH 9.0 does not print this keyword
+	answer[dirKey] = []string{r.cfg.Dir}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.answers[question] = answer
@@ -200,9 +228,14 @@ func (s hostSettings) paths(keyword string) (paths []string) {
 		if rest, isInHome := strings.CutPrefix(path, "~/"); isInHome {
 			path = "%d/" + rest
 		}
-		if path != "" && path != "none" {
-			paths = append(paths, s.expandTokens(os.ExpandEnv(path)))
+		if path == "" || path == "none" {
+			continue
 		}
+		path = s.expandTokens(os.ExpandEnv(path))
+		if dir := s.get(dirKey); dir != "" && path != "" && !filepath.IsAbs(path) {
+			path = filepath.Join(dir, path)
+		}
+		paths = append(paths, path)
 	}
 	return paths
 }

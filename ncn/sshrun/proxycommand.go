@@ -26,6 +26,7 @@ func (r *Runner) dialProxyCommand(p peer) (net.Conn, error) {
 	line := "exec " + p.settings.expandTokens(p.settings.get("proxycommand"))
 	shell := cmp.Or(os.Getenv("SHELL"), "/bin/sh") //nolint:forbidigo // the command was written for ssh, which uses it
 	proxy, stderr := newDetachedCommand(ctx, shell, "-c", line)
+	proxy.Dir = r.cfg.Dir
 	near, far := net.Pipe()
 	stdout, stdoutErr := proxy.StdoutPipe()
 	stdin, err := proxy.StdinPipe()
