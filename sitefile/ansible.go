@@ -3,12 +3,15 @@ package sitefile
 import (
 	"cmp"
 	"context"
+	"errors"
 	"maps"
+	"path/filepath"
+	"reflect"
 	"slices"
-	"sync"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/ansible"
+	"github.com/ncnkit/lifecycle/ncn/sshrun"
 )
 
 // Ansible says where the hosts of [FromAnsible] come from. Every host that Ansible reaches by SSH
@@ -19,130 +22,174 @@ type Ansible struct {
 	Exclude   []string `json:"exclude,omitempty"` // Ansible's names of hosts and groups that are not nodes
 }
 
-// ansibleInventory asks Ansible once per process, so that a host does not vanish while it reboots.
-// It asks only when nodes are needed, so that a job can be paused while a dynamic source is down.
-type ansibleInventory struct {
-	file File
+func (f *File) validateAnsible(errs *fieldErrors) {
+	if f.Inventory != FromAnsible {
+		errs.addIfSet("is only for inventory: ansible; set that, or remove it",
+			map[string]bool{"ansible": f.Ansible != nil})
+		return
+	}
+	if f.Ansible == nil || f.Ansible.Directory == "" {
+		errs.add("ansible.directory is missing: give the directory in which you run Ansible")
+	}
+	if f.SSH.Config == "" {
+		errs.add("ssh.config is missing: Ansible's hosts need it, as in config: ~/.ssh/config")
+	}
 
-	mu      sync.Mutex
+	others := map[string]bool{
+		"kubeconfig": f.Kubeconfig != "", "inCluster": f.InCluster, "slurm": f.Slurm != "",
+		"compute": !reflect.ValueOf(f.Compute).IsZero(),
+	}
+	for name, n := range f.Nodes {
+		others["nodes."+name+".role"] = n.Role != "" && n.Role != lifecycle.Standalone
+	}
+	errs.addIfSet("does not work with inventory: ansible, whose hosts are all standalone: "+
+		"give the cluster its own site file, and add its nodes to ansible.exclude", others)
+}
+
+// ansibleInventory asks Ansible only when nodes are needed, so that a job can be paused while a
+// dynamic source is down.
+type ansibleInventory struct {
+	file    File
+	project ansible.Project
+	cache   ansible.Cache[ansibleHosts]
+}
+
+// ansibleHosts is one answer of Ansible, with the site file applied.
+type ansibleHosts struct {
 	nodes   lifecycle.StaticInventory
 	sshArgs map[string][]string // by node
 	groups  map[string][]string // the nodes of each of Ansible's groups
 }
 
-func (a *ansibleInventory) load(ctx context.Context) error {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if a.nodes != nil {
-		return nil
-	}
-	f := a.file
-	all, err := ansible.Read(ctx, f.Ansible.Directory, f.Ansible.Sources)
+// newAnsibleInventory returns the inventory, and makes ssh follow it.
+func (f *File) newAnsibleInventory(ssh *sshrun.Config) (*ansibleInventory, error) {
+	dir, err := filepath.Abs(f.Ansible.Directory)
 	if err != nil {
-		return err
+		return nil, lifecycle.Invalid.Errorf("ansible.directory: %w", err)
+	}
+	a := &ansibleInventory{file: *f, project: ansible.Project{Dir: dir, Sources: f.Ansible.Sources}}
+	ssh.HostArgs, ssh.Dir = a.sshArgsOf, dir
+	return a, nil
+}
+
+func (a *ansibleInventory) read(ctx context.Context) (ansibleHosts, error) {
+	all, err := a.project.Read(ctx)
+	if err != nil {
+		return ansibleHosts{}, err
 	}
 
-	isExcluded := map[string]bool{}
-	for _, name := range f.Ansible.Exclude {
-		members, isGroup := all.Groups[name]
-		if !isGroup && !slices.Contains(all.Groups["all"], name) {
-			return lifecycle.Invalid.Errorf("Ansible has no host or group %.100q: correct ansible.exclude", name)
+	hosts := ansibleHosts{sshArgs: map[string][]string{}, groups: map[string][]string{}}
+	groupsOf := map[string][]string{}
+	for _, group := range slices.Sorted(maps.Keys(all.Groups)) {
+		hosts.groups[group] = nil
+		for _, alias := range all.Groups[group] {
+			groupsOf[alias] = append(groupsOf[alias], group)
 		}
-		for _, alias := range append(slices.Clip(members), name) {
-			isExcluded[alias] = true
+	}
+	for _, name := range a.file.Ansible.Exclude {
+		if _, isGroup := all.Groups[name]; !isGroup && groupsOf[name] == nil {
+			return hosts, lifecycle.Invalid.Errorf("Ansible has no host or group %.100q: correct ansible.exclude", name)
 		}
 	}
 
-	var nodes lifecycle.StaticInventory
-	a.sshArgs, a.groups = map[string][]string{}, map[string][]string{}
-	for _, h := range all.Hosts {
-		if isExcluded[h.Alias] || h.Foreign != "" {
+	for _, h := range all.Without(a.file.Ansible.Exclude...) {
+		if h.Foreign != "" {
 			continue
 		}
-		var ruled []string
-		for group, members := range all.Groups {
-			if _, isMember := slices.BinarySearch(members, h.Alias); isMember {
-				a.groups[group] = append(a.groups[group], h.Name)
-				if f.hasGroup(group) {
-					ruled = append(ruled, group)
-				}
-			}
+		node, err := a.newNode(h, groupsOf[h.Alias])
+		if err != nil {
+			return hosts, err
 		}
-
-		own := f.Nodes[h.Name]
-		switch slices.Sort(ruled); {
-		case h.Problem != nil:
-			return lifecycle.Invalid.Errorf("Ansible's host %s: %w: change that, or add the host to ansible.exclude",
-				h.Alias, h.Problem)
-		case len(ruled) > 1 && own.Group == "":
-			return lifecycle.Invalid.Errorf("Ansible's host %s is in the groups %v, and can follow the rules of only "+
-				"one: choose it with nodes.%s.group", h.Alias, ruled, h.Name)
+		hosts.nodes = append(hosts.nodes, node)
+		hosts.sshArgs[h.Name] = h.SSHArgs
+		for _, group := range groupsOf[h.Alias] {
+			hosts.groups[group] = append(hosts.groups[group], h.Name)
 		}
-		a.sshArgs[h.Name] = h.SSHArgs
-		nodes = append(nodes, lifecycle.Node{
-			Name: h.Name, Role: lifecycle.Standalone, Addr: cmp.Or(own.Addr, h.Addr), BMC: own.BMC,
-			Group: cmp.Or(own.Group, cmp.Or(ruled...)),
-		})
 	}
+	return hosts, a.checkNamesExist(hosts)
+}
 
-	// A misspelled name would turn a rule off.
-	for _, name := range slices.Sorted(maps.Keys(f.Nodes)) {
-		if _, ok := a.sshArgs[name]; !ok {
+// newNode applies the site file to a host that is in the given groups of Ansible.
+func (a *ansibleInventory) newNode(h ansible.Host, groups []string) (lifecycle.Node, error) {
+	own := a.file.Nodes[h.Name]
+	withRules := slices.DeleteFunc(slices.Clone(groups), func(group string) bool { return !a.file.hasGroup(group) })
+	switch {
+	case h.Problem != nil:
+		return lifecycle.Node{}, lifecycle.Invalid.Errorf(
+			"Ansible's host %.100q: %w; change that, or add the host to ansible.exclude", h.Alias, h.Problem)
+	case len(withRules) > 1 && own.Group == "":
+		return lifecycle.Node{}, lifecycle.Invalid.Errorf("Ansible's host %s is in the groups %v, and can follow "+
+			"the rules of only one: choose it with nodes.%s.group", h.Alias, withRules, h.Name)
+	}
+	return lifecycle.Node{
+		Name: h.Name, Role: lifecycle.Standalone, Addr: cmp.Or(own.Addr, h.Addr), BMC: own.BMC,
+		Group: cmp.Or(own.Group, cmp.Or(withRules...)),
+	}, nil
+}
+
+// checkNamesExist keeps a misspelled name in the site file from turning a rule off.
+func (a *ansibleInventory) checkNamesExist(hosts ansibleHosts) error {
+	if len(hosts.nodes) == 0 {
+		return lifecycle.Invalid.Errorf("Ansible has no hosts for this site: check ansible.sources and ansible.exclude")
+	}
+	for _, name := range slices.Sorted(maps.Keys(a.file.Nodes)) {
+		if _, ok := hosts.sshArgs[name]; !ok {
 			return lifecycle.Invalid.Errorf("nodes.%s is not among Ansible's hosts: correct or remove it", name)
 		}
 	}
-	for _, name := range slices.Sorted(maps.Keys(f.Groups)) {
-		_, isKnown := all.Groups[name]
-		if !isKnown && !slices.ContainsFunc(nodes, func(n lifecycle.Node) bool { return n.Group == name }) {
+	for _, name := range slices.Sorted(maps.Keys(a.file.Groups)) {
+		_, isKnown := hosts.groups[name]
+		if !isKnown && !slices.ContainsFunc(hosts.nodes, func(n lifecycle.Node) bool { return n.Group == name }) {
 			return lifecycle.Invalid.Errorf("groups.%s is not among Ansible's groups: correct or remove it", name)
 		}
 	}
-	if nodes == nil {
-		return lifecycle.Invalid.Errorf("Ansible has no hosts that it reaches by SSH: check ansible.sources")
-	}
-	a.nodes = nodes
 	return nil
 }
 
 // Node implements [lifecycle.Inventory].
 func (a *ansibleInventory) Node(ctx context.Context, name string) (lifecycle.Node, error) {
-	if err := a.load(ctx); err != nil {
+	hosts, err := a.cache.Get(ctx, a.read)
+	if err != nil {
 		return lifecycle.Node{}, err
 	}
-	return a.nodes.Node(ctx, name)
+	return hosts.nodes.Node(ctx, name)
 }
 
 // Nodes implements [lifecycle.Inventory].
 func (a *ansibleInventory) Nodes(ctx context.Context) ([]lifecycle.Node, error) {
-	if err := a.load(ctx); err != nil {
-		return nil, err
-	}
-	return a.nodes.Nodes(ctx)
+	hosts, err := a.cache.Get(ctx, a.read)
+	return slices.Clone(hosts.nodes), err
 }
 
-// Groups lets [ncn.Site.FilterHosts] select by any of Ansible's groups.
+// Groups lets ncn.Site.FilterHosts select by any of Ansible's groups.
 func (a *ansibleInventory) Groups(ctx context.Context) (map[string][]string, error) {
-	if err := a.load(ctx); err != nil {
-		return nil, err
-	}
-	return a.groups, nil
+	hosts, err := a.cache.Get(ctx, a.read)
+	return hosts.groups, err
 }
 
-// sshArgsOf implements sshrun.Config.HostArgs.
+// CheckCanResume is called by package ncn with the node of an interrupted run. The run has recorded
+// the address, but the port, the user and the jump hosts come from Ansible's current answer.
+func (a *ansibleInventory) CheckCanResume(ctx context.Context, planned lifecycle.Node) error {
+	switch current, err := a.Node(ctx, planned.Name); {
+	case errors.Is(err, lifecycle.NotFound):
+		return lifecycle.Precondition.Errorf("%s has left Ansible's inventory while the job was working on it; "+
+			"put it back and continue the job, or cancel the job", planned.Name)
+	case err != nil:
+		return err
+	case current.Addr != planned.Addr:
+		return lifecycle.Precondition.Errorf("the address of %s has changed from %s to %s while the job was working "+
+			"on it; if the new one is right, cancel the job and then continue it", planned.Name, planned.Addr,
+			current.Addr)
+	}
+	return nil
+}
+
+// sshArgsOf implements [sshrun.Config].HostArgs.
 func (a *ansibleInventory) sshArgsOf(ctx context.Context, node string) ([]string, error) {
-	if _, err := a.Node(ctx, node); err != nil {
-		return nil, err
+	hosts, err := a.cache.Get(ctx, a.read)
+	args, isKnown := hosts.sshArgs[node]
+	if err == nil && !isKnown {
+		return nil, lifecycle.Invalid.Errorf("the host has left Ansible's inventory; put it back to log in to it")
 	}
-	return a.sshArgs[node], nil
-}
-
-func (f *File) validateAnsible(errs *fieldErrors) {
-	switch isUsed := f.Inventory == FromAnsible; {
-	case isUsed != (f.Ansible != nil), isUsed && f.Ansible.Directory == "":
-		errs.add("ansible.directory and inventory: %s need each other: set both, or neither", FromAnsible)
-	case isUsed && f.HasKubernetes():
-		errs.add("inventory: %s is only for hosts without Kubernetes: remove kubeconfig", FromAnsible)
-	case isUsed && f.SSH.Config == "":
-		errs.add("ssh.config is missing: Ansible's hosts need it, as in config: ~/.ssh/config")
-	}
+	return args, err
 }

@@ -1,15 +1,17 @@
 package sitetemplate
 
 import (
-	"encoding/json"
 	"fmt"
+	"path/filepath"
 	"regexp"
+	"strconv"
+	"strings"
 )
 
-const ansibleKeys = `# Each command asks Ansible for the hosts, and for their addresses, users, keys and jump hosts.
+const ansibleKeys = `# Each job asks Ansible for the hosts, and for their addresses, users, keys and jump hosts.
 inventory: ansible
 ansible:
-  directory: %q
+  directory: %s
   sources: %s
   # Hosts and groups that are never touched.
   exclude: %s
@@ -17,22 +19,34 @@ ansible:
 # --group accepts all of Ansible's groups. List those that need rules or their own canaries; a host may be in only one.
 #groups: {db: {oneAtATime: true}, web: {after: [db]}}
 
-# If sudo needs a password, pass -K, or put it into this file: {"sudo": {"password": "..."}}
+# Ansible's become password is not used. If sudo needs one, pass -K, or put it into this file, with mode 0600:
+# {"sudo": {"password": "..."}}
 #credentials: credentials.json
 ssh: {config: ~/.ssh/config, knownHosts: ~/.ssh/known_hosts, agent: true, sudo: true}
 `
 
-// WriteAnsibleFile is [WriteFile] for standalone hosts that Ansible lists.
+// hostsAndLogin matches the keys from inventory to ssh in the template for the kind ssh.
+var hostsAndLogin = regexp.MustCompile(`(?m)^(#.*\n)*inventory: file\n(?s:.*?)^ssh:\n(.+\n)+`)
+
+// WriteAnsibleFile is [WriteFile] for the standalone hosts that Ansible lists in a directory.
 func WriteAnsibleFile(path, cluster, directory string, sources, exclude []string) error {
 	text, err := Render("ssh", cluster, "unused")
 	if err != nil {
 		return err
 	}
-	list := func(items []string) []byte {
-		text, _ := json.Marshal(append([]string{}, items...))
-		return text
+	// A site file next to the inventory keeps working in another checkout.
+	if siteDir, err := filepath.Abs(filepath.Dir(path)); err == nil && siteDir == directory {
+		directory = "."
 	}
-	hostsAndLogin := regexp.MustCompile(`(?ms)^# A host is reached .*^  #proxyJump: .*?\n`)
-	keys := fmt.Appendf(nil, ansibleKeys, directory, list(sources), list(exclude))
+
+	keys := fmt.Appendf(nil, ansibleKeys, strconv.Quote(directory), formatList(sources), formatList(exclude))
 	return writeNewFile(path, hostsAndLogin.ReplaceAllLiteral(text, keys))
+}
+
+func formatList(items []string) string {
+	var quoted []string
+	for _, item := range items {
+		quoted = append(quoted, strconv.Quote(item))
+	}
+	return "[" + strings.Join(quoted, ", ") + "]"
 }
