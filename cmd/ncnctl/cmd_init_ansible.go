@@ -68,18 +68,18 @@ func describeWhyNoNode(h ansible.Host) string {
 
 // adviseFirstPatchRun returns the command that patches the nodes, and what to know before it.
 func adviseFirstPatchRun(a *app, nodes []ansible.Host) advice.Text {
-	// timePerHost is that of the simulated fleet in docs/design/benchmarks.md.
-	const timePerHost = 160 * time.Second
+	const assumedNodeTime = 3 * time.Minute
 
 	var hints []string
 	if len(nodes) > 1 {
-		total := (time.Duration(len(nodes)) * timePerHost).Round(time.Minute)
+		total := time.Duration(len(nodes)) * assumedNodeTime
 		hints = append(hints, fmt.Sprintf("Patching %d hosts one at a time takes roughly %s. "+
 			"To patch several at once, add --max-concurrent N.", len(nodes), formatDuration(total)))
 	}
 	args := []string{"maintain", "--all", "--action", "patch", "--reboot-if", "reboot-required"}
 	if slices.ContainsFunc(nodes, func(h ansible.Host) bool { return h.HasBecomePassword }) {
-		hints = append(hints, "Ansible's become password is not used. -K asks for it; a timer needs the credential sudo.")
+		hints = append(hints,
+			"Ansible's become password is not used. -K asks for it; a timer needs the credential sudo.")
 		args = append(args, "-K")
 	}
 	if slices.ContainsFunc(nodes, func(h ansible.Host) bool { return h.HasLoginPassword }) {

@@ -24,7 +24,7 @@ func TestInitAnsiblePrintsThePatchCommand(t *testing.T) {
 	require.Equal(t, exitOK, code, output)
 	for _, want := range []string{
 		"leaving out dc, because ansible_connection is winrm", "leaving out guess, because ansible_user is a template",
-		"3 hosts one at a time takes roughly 8m", "--max-concurrent", "become password is not used",
+		"3 hosts one at a time takes roughly 9m", "--max-concurrent", "become password is not used",
 		"SSH password is not used", "maintain --all --action patch --reboot-if reboot-required -K",
 	} {
 		require.Contains(t, strings.Join(strings.Fields(output), " "), want)
