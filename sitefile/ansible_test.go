@@ -163,7 +163,7 @@ func TestOpenJobKeepsItsAnsibleHosts(t *testing.T) {
 
 		require.Error(t, f.execute())
 
-		status, err := f.Jobs().Get(t.Context(), "january")
+		status, err := f.Jobs().Get(t.Context(), "january", job.WithSteps)
 		require.NoError(t, err)
 		require.True(t, slices.ContainsFunc(status.Advice, func(a job.Advice) bool {
 			return a.Remedy == job.RemedySkip && a.Host == "host2"

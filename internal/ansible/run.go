@@ -27,7 +27,7 @@ const (
 )
 
 var overrides = []string{
-	// By default, a source that cannot be read is only a warning, and its hosts would stay unpatched.
+	// By default, an unreadable source is only a warning, and its hosts would stay unpatched.
 	"ANSIBLE_INVENTORY_ANY_UNPARSED_IS_FAILED=true", "ANSIBLE_INVENTORY_UNPARSED_FAILED=true",
 	"ANSIBLE_INVENTORY_EXPORT=false", // would leave the variables of groups out of those of hosts
 	"ANSIBLE_VERBOSITY=0", "ANSIBLE_DEBUG=false", "ANSIBLE_ASK_VAULT_PASS=false",

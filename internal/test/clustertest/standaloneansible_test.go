@@ -12,7 +12,7 @@ import (
 const (
 	sudoPassword = `Tr0ub4dor $&'"\3`
 
-	// ansibleHosts has a nested group, a host in two groups, a jump host and a host that is no node.
+	// ansibleHosts has a nested group, a host in two groups, a jump host and a Windows host.
 	ansibleHosts = `[db]
 Host1 ansible_host=10.77.0.11
 [front]
@@ -72,8 +72,8 @@ func (p webPool) patchFromAnsible(t *testing.T) {
 	}
 }
 
-// setUpAnsibleFleet writes an Ansible project, and gives each host an update and the user pat, whose
-// sudo needs a password.
+// setUpAnsibleFleet writes an Ansible project, and gives each host an update and the user pat,
+// whose sudo needs a password.
 func (p webPool) setUpAnsibleFleet(t *testing.T) {
 	p.startMirror(t, mirrorAddr, p.buildPackage(t, "mirror/store.deb", "store", 2, storePostinst))
 	for _, g := range p.guests {

@@ -15,7 +15,8 @@ func FakeAnsible(t *testing.T, script string) {
 	const settings = `[{"ssh": [{"name": "remote_user", "value": null}, {"name": "ssh_executable", "value": "ssh"},
 		{"name": "ssh_args", "value": "-C -o ControlMaster=auto -o ControlPersist=60s"}]}]`
 	dir := t.TempDir()
-	for name, text := range map[string]string{"ansible-inventory": script, "ansible-config": "echo '" + settings + "'"} {
+	scripts := map[string]string{"ansible-inventory": script, "ansible-config": "echo '" + settings + "'"}
+	for name, text := range scripts {
 		require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte("#!/bin/sh\n"+text+"\n"), 0o755))
 	}
 	path, _ := os.LookupEnv("PATH")
