@@ -157,9 +157,11 @@ func TestRecoveryGuide(t *testing.T) {
 	require.NoError(t, err)
 	blocks := regexp.MustCompile("(?s)```console\n(.*?)\n```").FindAllStringSubmatch(string(guide), -1)
 	require.Len(t, blocks, len(symptoms))
+	// Only a CSM cluster can have all of the symptoms, so the guide's other nodes get CSM's names.
+	toArgs := strings.NewReplacer("$ ncnctl ", "", "worker2", "ncn-w002", "master2", "ncn-m002")
 
 	for _, block := range blocks {
-		commands := strings.Split(strings.ReplaceAll(block[1], "$ ncnctl ", ""), "\n")
+		commands := strings.Split(toArgs.Replace(block[1]), "\n")
 		var names []string
 		for _, command := range commands {
 			names = append(names, strings.Fields(command)[0])

@@ -16,7 +16,7 @@ import (
 )
 
 func rebootWorker(ctx context.Context, site *ncn.Site) error {
-	return ncn.Reboot(ctx, site.Host("ncn-w001"))
+	return ncn.Reboot(ctx, site.Host("worker1"))
 }
 
 func wipeStorageNode(ctx context.Context, site *ncn.Site) error {
@@ -33,20 +33,20 @@ func rollOutComputeImage(ctx context.Context, hsm crus.Groups, bos crus.Boot, sl
 
 func TestRebuildSurvivesLostReply(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 3})
-		cluster.LoseReply(fakes.PowerSet.On("ncn-w002")) // the BMC obeys, but its reply is lost
-		require.NoError(t, ncn.Rebuild(t.Context(), cluster.Site().Host("ncn-w002"), ncn.Worker))
+		cluster := fakes.NewCluster(t, fakes.Layout{Kubeadm: true, Masters: 1, Workers: 3})
+		cluster.LoseReply(fakes.PowerSet.On("worker2")) // the BMC obeys, but its reply is lost
+		require.NoError(t, ncn.Rebuild(t.Context(), cluster.Site().Host("worker2"), ncn.Worker))
 	})
 }
 
 func TestReadmeRebootsWorker(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 2})
-		before, _ := cluster.Kubernetes().Node("ncn-w001")
+		cluster := fakes.NewCluster(t, fakes.Layout{Kubeadm: true, Masters: 1, Workers: 2})
+		before, _ := cluster.Kubernetes().Node("worker1")
 
 		require.NoError(t, rebootWorker(t.Context(), cluster.Site()))
 
-		after, _ := cluster.Kubernetes().Node("ncn-w001")
+		after, _ := cluster.Kubernetes().Node("worker1")
 		require.NotEqual(t, before.BootID, after.BootID)
 	})
 }
