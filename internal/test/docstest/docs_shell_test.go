@@ -78,8 +78,6 @@ func (s *shell) enter(command string) {
 		s.env = append(s.env, words[1:]...)
 	case program == "lab" && strings.HasPrefix(words[1], "--"):
 		s.start(command+" --speed 300", `The lab is up`)
-	case command == "ncnctl serve":
-		s.start(command, `Ctrl-C`)
 	case strings.HasPrefix(command, "ncnctl bootsrv serve"):
 		url := s.start(command+" --listen 127.0.0.1:0", `http://127\.0\.0\.1:\d+\s`)
 		s.substitutions = append(s.substitutions, "http://127.0.0.1:8080", strings.TrimSpace(url))
