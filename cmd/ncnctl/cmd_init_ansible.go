@@ -68,8 +68,6 @@ func describeWhyNoNode(h ansible.Host) string {
 
 // adviseFirstPatchRun returns the command that patches the nodes, and what to know before it.
 func adviseFirstPatchRun(a *app, nodes []ansible.Host) advice.Text {
-	const assumedNodeTime = 3 * time.Minute
-
 	var hints []string
 	if len(nodes) > 1 {
 		total := time.Duration(len(nodes)) * assumedNodeTime
