@@ -10,6 +10,7 @@ import (
 	"github.com/alecthomas/kong"
 
 	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/ncn"
 )
 
 type completionCmd struct {
