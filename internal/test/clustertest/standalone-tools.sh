@@ -8,7 +8,7 @@ cd "$(dirname "$0")"
 
 kubernetes=
 pins=(prometheus-alertmanager=0.25. dnf=4.14. ansible-core=2.14.)
-host=(systemd-container mmdebstrap iproute2 curl jq)
+host=(systemd-container mmdebstrap iproute2 curl jq ansible-core)
 debian=$(bash standalone.sh)/root
 images=$cache/standalone-tools-$(digest_files standalone.sh standalone-tools.sh guest.sh)
 begin_build
