@@ -6,6 +6,7 @@ import (
 	"io"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 )
 
@@ -252,9 +253,13 @@ func runSha256sum(inv *invocation) int {
 	return status
 }
 
-// runTail simulates `tail -c 4097 FILE`.
+// runTail simulates `tail -c BYTES FILE`.
 func runTail(inv *invocation) int {
-	if len(inv.args) != 3 || !inv.argsEqual("-c", "4097", inv.args[2]) {
+	if len(inv.args) != 3 || inv.args[0] != "-c" {
+		return inv.failUnsupportedArgs()
+	}
+	size, err := strconv.ParseUint(inv.args[1], 10, 31)
+	if err != nil {
 		return inv.failUnsupportedArgs()
 	}
 
@@ -262,6 +267,6 @@ func runTail(inv *invocation) int {
 	if err != nil {
 		return inv.failWithMessage(1, "cannot open '%s' for reading: %s", inv.args[2], errnoText(err))
 	}
-	_, _ = inv.out.Write(data[max(0, len(data)-4097):])
+	_, _ = inv.out.Write(data[max(0, len(data)-int(size)):])
 	return 0
 }
