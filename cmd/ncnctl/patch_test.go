@@ -21,7 +21,7 @@ func TestBuiltInPatchShowsPackages(t *testing.T) {
 		require.Contains(o.t, dryRun, "Packages on host1: 1 pending (openssl); 1 held back (nginx)\n")
 		require.Contains(o.t, dryRun, "Nothing but the package lists was changed.")
 
-		require.Regexp(o.t, `"changed": \[\s*"openssl"`, patch("--confirm", "host1", "-o", "json"))
+		require.Regexp(o.t, `"changed": \[\s*"openssl"`, patch("--confirm", "lab:2", "-o", "json"))
 
 		require.Contains(o.t, patch("--dry-run"), "The package lists of these nodes were refreshed.")
 		require.Regexp(o.t, `"held": \[\s*"nginx"`, patch("-o", "json"), "although there is no job")
