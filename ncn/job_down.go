@@ -75,7 +75,7 @@ func (b batch) checkDownNodesLeaveRoom(ctx context.Context, planned []NodePrevie
 
 	r := &scheduler.Rollout{Rollout: *b.newRollout()}
 	r.Deferred = b.listUnrepairable(ctx, down, planned)
-	if !r.IsBlockedByLimit(out...) || b.overlapsOpenJob(ctx) {
+	if !r.IsBlockedByLimit(out...) || b.overlapsOpenJob(ctx) || b.isAnyHostBack(ctx, down) {
 		return nil
 	}
 	return lifecycle.Precondition.Errorf("%w", b.newNodesDownError(ctx, down, len(out)-len(down)))
@@ -145,6 +145,17 @@ func (b batch) listUnrepairable(
 		}
 	}
 	return refusals
+}
+
+// isAnyHostBack probes the standalone hosts that were down again, because one login can be lost.
+func (b batch) isAnyHostBack(ctx context.Context, down []lifecycle.Disruption) bool {
+	var hosts []string
+	for _, d := range down {
+		hosts = append(hosts, d.Host)
+	}
+	pool := b.newPoolProber()
+	_, err := pool.listUnreachableAmong(ctx, hosts)
+	return err != nil || slices.ContainsFunc(hosts, func(host string) bool { return pool.isReachable[host] })
 }
 
 // overlapsOpenJob reports whether the request would join an open job, or conflict with one.
