@@ -68,6 +68,8 @@ func (c *unattendedCmd) runRepeatedly(ctx context.Context, a *app, s *sitefile.S
 		defer func() { _ = server.Close() }()
 	}
 
+	var sudo sudoWatch
+	sudo.watch(s)
 	err := c.runOnce(ctx, a, s)
 	if lifecycle.KindOf(err) == lifecycle.Invalid {
 		return err
@@ -79,8 +81,14 @@ func (c *unattendedCmd) runRepeatedly(ctx context.Context, a *app, s *sitefile.S
 			a.printFailure(ctx, err)
 		}
 
+		pause := c.Every
+		if sudo.hasRefused.Swap(false) && pause < sudoPause {
+			pause = sudoPause
+			a.printNotice("The next run is in 15 minutes, because more refusals by sudo could lock the account.")
+		}
+
 		select {
-		case <-time.After(c.Every):
+		case <-time.After(pause):
 		case <-a.stop:
 			return nil
 		case <-ctx.Done():
@@ -92,6 +100,7 @@ func (c *unattendedCmd) runRepeatedly(ctx context.Context, a *app, s *sitefile.S
 			continue
 		}
 		current.Store(a.site)
+		sudo.watch(a.site)
 		err = c.runOnce(ctx, a, a.site)
 	}
 
