@@ -17,7 +17,7 @@ ssh:
   knownHosts: ~/.ssh/known_hosts
   # Takes addresses, users, keys, proxies and host key settings from this file. Requires the ssh command.
   #config: ~/.ssh/config
-  # A user other than root needs sudo without a password.
+  # A user other than root needs sudo. If that needs a password, pass -K.
   #user: ops
   #sudo: true
   # Also uses the keys of ssh-agent. A systemd timer has no agent.

@@ -113,8 +113,8 @@ func TestDocsOutputComparison(t *testing.T) {
 		"missing last line": {shown: "...\n✓ Drain 2s"},
 	}
 	for name, tt := range tests {
-		require.Equal(t, tt.matches, matchesOutput(tt.shown, actual))
 		t.Run(name, func(t *testing.T) {
+			require.Equal(t, tt.matches, matchesOutput(tt.shown, actual))
 		})
 	}
 }
