@@ -109,7 +109,12 @@ func (c *logsCmd) readEntries(
 			entries = append(entries, addLockOverrides(listStepAttempts(h, records), requests)...)
 		}
 	}
-	return status, slices.DeleteFunc(entries, func(e logEntry) bool { return c.Step != "" && e.Step != c.Step }), nil
+	return status, slices.DeleteFunc(entries, func(e logEntry) bool { return !c.selectsStep(e.Step) }), nil
+}
+
+// selectsStep takes the name of an action's step for its parts too, such as action-patch/install.
+func (c *logsCmd) selectsStep(id string) bool {
+	return c.Step == "" || id == c.Step || strings.HasPrefix(id, c.Step+"/")
 }
 
 // followLog prints new entries until the job ends, and returns all entries. A step that takes

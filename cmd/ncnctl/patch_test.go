@@ -27,3 +27,16 @@ func TestBuiltInPatchShowsPackages(t *testing.T) {
 		require.Regexp(o.t, `"held": \[\s*"nginx"`, patch("-o", "json"), "although there is no job")
 	})
 }
+
+func TestLogsFindTheBuiltInPatchByItsName(t *testing.T) {
+	onCluster(t, fakes.Layout{Standalone: 1}, func(o operator) {
+		o.Machine("host1").SetUpdates(fakes.Updates{Pending: []string{"openssl"}})
+		code, _, stderr := o.run("maintain", "host1", "--action", "patch", "--confirm", "host1")
+		require.Zero(o.t, code, stderr)
+
+		code, stdout, stderr := o.run("logs", "host1", "action-patch")
+
+		require.Zero(o.t, code, stderr)
+		require.Contains(o.t, stdout, "1 changed (openssl)")
+	})
+}
