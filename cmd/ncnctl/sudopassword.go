@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"fmt"
 	"os"
 	"slices"
@@ -83,7 +82,7 @@ func (a *app) readWithoutEcho() ([]byte, error) {
 		return line, err
 	case <-a.stop:
 		_ = term.Restore(terminal, before)
-		return nil, context.Canceled
+		return nil, lifecycle.Canceled.Errorf("interrupted at the prompt for the password")
 	}
 }
 

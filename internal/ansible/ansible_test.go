@@ -131,6 +131,16 @@ func TestPromptForAVaultPasswordFails(t *testing.T) {
 	}
 }
 
+func TestMissingDefaultInventoryNamesTheFlag(t *testing.T) {
+	requireAnsible(t)
+	p := newProject(t, map[string]string{"ansible.cfg": "[defaults]\ninventory = missing\n"})
+	p.Sources = nil
+
+	_, err := p.Read(t.Context())
+
+	require.ErrorContains(t, err, "--inventory or ansible.sources")
+}
+
 func TestInventorySavedOnWindows(t *testing.T) {
 	requireAnsible(t)
 	const ini = "[db]\r\ndb1 ansible_host=10.0.0.1 \r\n"

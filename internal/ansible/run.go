@@ -55,9 +55,13 @@ func run[T any](ctx context.Context, p Project, command ...string) (result T, _ 
 		return result, lifecycle.KindOf(ctx.Err()).Errorf("%s has not finished: %w; try it with `%s`",
 			command[0], ctx.Err(), line)
 	case err != nil && !errors.Is(err, exec.ErrWaitDelay): // a password script may have started an agent
+		hint := "if it needs a vault's password, set vault_password_file in ansible.cfg"
+		if len(p.Sources) == 0 {
+			hint = "if ansible.cfg names no inventory, give one with --inventory or ansible.sources; " + hint
+		}
 		return result, cmp.Or(p.checkSources(), lifecycle.Invalid.Errorf(
-			"%s has failed (%w), and its output may hold secrets; to see why, run `%s`; "+
-				"if it needs a vault's password, set vault_password_file in ansible.cfg", command[0], err, line))
+			"%s has failed (%w), and its output may hold secrets; to see why, run `%s`; %s",
+			command[0], err, line, hint))
 	}
 
 	decoder := json.NewDecoder(&stdout)
