@@ -101,19 +101,21 @@ func TestControllerRebootsEachNodeOnceAndOneAtATime(t *testing.T) {
 	})
 }
 
-func TestControllerWaitsWhileAnotherNodeIsOut(t *testing.T) {
+func TestControllerIsRefusedWhileAnotherNodeIsDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := newKubeadmCluster(t)
 		cluster.Kubernetes().StopKubelet("worker2")
 		time.Sleep(10 * time.Minute) // until worker2 is NotReady
 		r := newRebooter(cluster.Site(), "")
 
-		runReplica(t, r, 5*time.Minute, []string{"worker1"}, nil)
+		_, err := r.reconcile(t.Context(), "worker1", "worker1")
 
-		status, err := r.jobs.Get(t.Context(), "reboot-worker1", job.WithOverview)
-		require.NoError(t, err)
-		require.Equal(t, job.HostWaiting, status.Hosts[0].State)
-		require.Contains(t, status.WaitReason, "worker2")
+		down, ok := errors.AsType[*ncn.NodesDownError](err)
+		require.True(t, ok, "got %v", err)
+		require.Len(t, down.Down, 1)
+		require.Equal(t, "worker2", down.Down[0].Host)
+		_, err = r.jobs.Get(t.Context(), "reboot-worker1")
+		require.ErrorIs(t, err, lifecycle.NotFound, "so the requeued request submits the job again")
 	})
 }
 
