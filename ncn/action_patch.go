@@ -1,18 +1,16 @@
 package ncn
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
 	"maps"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/internal/disruption"
 	"github.com/ncnkit/lifecycle/internal/engine"
-	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn/internal/script"
 )
@@ -108,8 +106,7 @@ func allowsMinorUpgrades(params map[string]any) (bool, error) {
 	return allows, nil
 }
 
-// Steps returns the installation. downloadSteps has the download, which belongs to an earlier
-// phase.
+// Steps returns the installation. The download belongs to an earlier phase, so the runbook adds it.
 func (patchWork) Steps(t Task, facts json.RawMessage) (steps, final []lifecycle.Step) {
 	t.Name, t.Params = Patch+"."+installMode, patchParams(installMode, t.Node, t.Params)
 	work, _ := Script{Run: script.Patch}.bindToTask(t) // the parameters are single words
@@ -143,90 +140,28 @@ func patchCommand(mode string, node lifecycle.Node, params map[string]any) lifec
 	return cmd
 }
 
-// builtInPatch returns the plan's [Patch], or zero.
-func (f ownFacts) builtInPatch() plannedAction {
-	if i := slices.IndexFunc(f.Actions, func(a plannedAction) bool { return a.BuiltIn }); i >= 0 {
-		return f.Actions[i]
-	}
-	return plannedAction{}
-}
-
-// downloadSteps returns the step that fetches the updates, if the plan installs any. A node that is
-// already out of service gains nothing by it, and an earlier installation may still be running.
-func (r *runbook) downloadSteps() []lifecycle.Step {
-	patch := r.facts.builtInPatch()
-	if !patch.BuiltIn || !patch.isPending() || r.facts.isUnverified() {
-		return nil
-	}
-
-	t := r.newTask(patch.selected)
-	return []lifecycle.Step{{
-		ID: downloadMode, Summary: "download the updates", Effect: lifecycle.Idempotent, Timeout: defaultActionTimeout,
-		Help: "Check the node's repositories and its free disk space, then continue the job.",
-		Do: func(ctx context.Context) error {
-			cmd := patchCommand(downloadMode, t.Node, t.Params)
-			if r.hasFreshLists(ctx, patch) {
-				cmd.Args = append(cmd.Args, "listed=true")
-			}
-			_, err := t.Host.Exec(ctx, cmd)
-			return err
-		},
-	}}
-}
-
-// newDownloadAhead returns rollout.Rollout.Prepare, or nil. With a condition, only planning can
-// tell which nodes are to be touched.
-func (b batch) newDownloadAhead() func(ctx context.Context, host string) {
-	i := slices.IndexFunc(b.selection.Actions, func(a selected) bool { return a.BuiltIn })
-	if i < 0 || b.spec.If != "" {
-		return nil
-	}
-
-	patch := b.selection.Actions[i]
-	return func(ctx context.Context, host string) {
-		if patch.isWaivedBy(b.spec.waiversOf(host)) {
-			return
-		}
-		ctx, cancel := context.WithTimeout(ctx, defaultActionTimeout)
-		defer cancel()
-		if b.site.checkRunnerFitsPatch(ctx, host) != nil {
-			return
-		}
-
-		// Errors are left to the node's run. It repeats the download, which is quick once the files
-		// are there.
-		node, err := b.site.findNode(ctx, host)
-		table, tableErr := disruption.Read(ctx, b.site.lockStore())
-		if cmp.Or(err, tableErr) == nil && table.Lock(node.Name) == nil && table.Holder(node.Name) == nil {
-			_, _ = b.site.host(host).Exec(ctx, patchCommand(downloadMode, node, patch.Params))
-		}
-	}
-}
-
-// withHeldPackages makes a step that stands for the action record the packages, if it is a [Patch]
-// that has nothing to install.
-func (a plannedAction) withHeldPackages(s lifecycle.Step) lifecycle.Step {
-	if do := s.Do; a.BuiltIn && a.LeftOut != "" {
-		s.Do = func(ctx context.Context) error {
-			engine.SetStepData(ctx, a.Facts)
-			return do(ctx)
-		}
-	}
-	return s
-}
-
-// packagesOfRun returns the packages that a run has changed and held back, or nil.
-func packagesOfRun(run journal.Status) *journal.Packages {
-	ids := []string{stepid.ActionPrefix + Patch + "/" + installMode, leftOutPrefix + Patch, idleStep}
-	for _, s := range run.Steps {
-		if slices.Contains(ids, s.ID) && len(s.Data) > 0 {
-			return decodePackages(s.Data)
-		}
-	}
-	return nil
-}
-
 func decodePackages(data json.RawMessage) (packages *journal.Packages) {
 	_ = json.Unmarshal(data, &packages) // fails only if there is no data
 	return packages
+}
+
+// checkRunnerFitsPatch refuses [Patch] through pods where SELinux enforces. A command keeps the
+// container's domain there, in which the scripts of packages can fail halfway through an update.
+func (s *boundSite) checkRunnerFitsPatch(ctx context.Context, host string) error {
+	if !s.runsThroughKubelet(ctx) {
+		return nil
+	}
+
+	out, err := s.host(host).Exec(ctx, lifecycle.Command{
+		Name: "ncn.selinux", ReadOnly: true,
+		Script: "if [ -e /sys/fs/selinux/enforce ]; then cat /sys/fs/selinux/enforce; else echo 0; fi",
+	})
+	if err != nil {
+		return err
+	}
+	if strings.TrimSpace(string(out.Stdout)) != "0" {
+		return lifecycle.Precondition.Errorf("SELinux is enforcing, so packages cannot be updated safely through " +
+			"pods; use a site that logs in to its nodes, or define the action patch yourself")
+	}
+	return nil
 }

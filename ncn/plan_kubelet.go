@@ -2,8 +2,6 @@ package ncn
 
 import (
 	"context"
-	"slices"
-	"strings"
 
 	"github.com/ncnkit/lifecycle"
 )
@@ -33,34 +31,6 @@ func (s *boundSite) refuseIfThroughKubelet(ctx context.Context, subject string) 
 	if s.runsThroughKubelet(ctx) {
 		return lifecycle.Precondition.Errorf("%s needs access to the machine without its kubelet, but this site "+
 			"runs commands through pods; use a site that logs in to its nodes", subject)
-	}
-	return nil
-}
-
-func (s *boundSite) runsThroughKubelet(ctx context.Context) bool {
-	ended, cancel := context.WithCancel(ctx)
-	cancel() // Otherwise a runner would query its jump hosts, and wait for any that is down.
-
-	return s.Exec != nil && slices.Contains(s.Exec.JumpHostBootIDs(ended), lifecycle.ThroughKubelet)
-}
-
-// checkRunnerFitsPatch refuses [Patch] through pods where SELinux enforces. A command keeps the
-// container's domain there, in which the scripts of packages can fail halfway through an update.
-func (s *boundSite) checkRunnerFitsPatch(ctx context.Context, host string) error {
-	if !s.runsThroughKubelet(ctx) {
-		return nil
-	}
-
-	out, err := s.host(host).Exec(ctx, lifecycle.Command{
-		Name: "ncn.selinux", ReadOnly: true,
-		Script: "if [ -e /sys/fs/selinux/enforce ]; then cat /sys/fs/selinux/enforce; else echo 0; fi",
-	})
-	if err != nil {
-		return err
-	}
-	if strings.TrimSpace(string(out.Stdout)) != "0" {
-		return lifecycle.Precondition.Errorf("SELinux is enforcing, so packages cannot be updated safely through " +
-			"pods; use a site that logs in to its nodes, or define the action patch yourself")
 	}
 	return nil
 }

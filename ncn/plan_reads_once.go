@@ -2,8 +2,7 @@ package ncn
 
 import (
 	"context"
-	"sync"
-	"time"
+	"sync/atomic"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/jobscope"
@@ -12,7 +11,7 @@ import (
 )
 
 // shareIdentities makes the planning of a job's node inspect each machine once, until end is
-// called. The nodes of a preview share the identities for good, because their plans never run.
+// called. A preview's nodes share the identities until it ends, because their plans never run.
 //
 // Outside a preview, it applies only to the reboot or maintenance of a standalone host. That
 // planning has no wait, and the run repeats each gate before an effect.
@@ -25,15 +24,6 @@ func (p *planner) shareIdentities(ctx context.Context) (end func()) {
 		return p.site.identities.Close
 	}
 	return func() {}
-}
-
-// hasFreshLists reports whether the planning of a [Patch] has just refreshed the node's package
-// lists, so that the download can use them. The installation refreshes them in any case, because an
-// action may change the repositories.
-func (p *procedure) hasFreshLists(ctx context.Context, patch plannedAction) bool {
-	const maxAge = 5 * time.Minute // a mirror drops the files of old lists
-	execution, _ := lifecycle.ExecutionFrom(ctx)
-	return len(patch.Facts) > 0 && !execution.Resumed && p.site.currentTime().Sub(p.facts.Planned) < maxAge
 }
 
 // withPreviewReads returns a batch for the preview of one node. Its gates and steps ask the same
@@ -51,7 +41,7 @@ func (b batch) withPreviewReads(ctx context.Context) batch {
 // plan, because they would fill the memory. Callers must not modify either.
 type readOnceKube struct {
 	kube.API
-	pods sync.Map
+	pods jobscope.Cache
 }
 
 func (k *readOnceKube) Node(ctx context.Context, name string) (kube.Node, error) {
@@ -61,12 +51,13 @@ func (k *readOnceKube) Node(ctx context.Context, name string) (kube.Node, error)
 }
 
 func (k *readOnceKube) Pods(ctx context.Context, q kube.PodQuery) (kube.PodList, error) {
-	if list, ok := k.pods.Load(q); ok {
-		return list.(kube.PodList), nil
+	known := k.pods.Value[atomic.Pointer[kube.PodList]](q)
+	if list := known.Load(); list != nil {
+		return *list, nil
 	}
 	list, err := k.API.Pods(ctx, q)
 	if err == nil && q.Node != "" {
-		k.pods.Store(q, list)
+		known.Store(&list)
 	}
 	return list, err
 }

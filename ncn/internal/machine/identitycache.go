@@ -1,14 +1,15 @@
 package machine
 
 import (
-	"sync"
 	"sync/atomic"
+
+	"github.com/ncnkit/lifecycle/internal/jobscope"
 )
 
 // IdentityCache lets the planning of one node inspect each machine once. The zero value is ready to
 // use, and a nil cache stores nothing.
 type IdentityCache struct {
-	byNode   sync.Map
+	byNode   jobscope.Cache
 	isClosed atomic.Bool
 }
 
@@ -20,13 +21,14 @@ func (c *IdentityCache) readOnce(node string, read func() (Identity, error)) (Id
 	if c == nil || c.isClosed.Load() {
 		return read()
 	}
-	if known, ok := c.byNode.Load(node); ok {
-		return known.(Identity), nil
+	known := c.byNode.Value[atomic.Pointer[Identity]](node)
+	if id := known.Load(); id != nil {
+		return *id, nil
 	}
 
 	id, err := read()
 	if err == nil {
-		c.byNode.Store(node, id)
+		known.Store(&id)
 	}
 	return id, err
 }
