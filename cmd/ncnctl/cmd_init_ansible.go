@@ -13,6 +13,7 @@ import (
 	"github.com/ncnkit/lifecycle/internal/ansible"
 	"github.com/ncnkit/lifecycle/internal/printable"
 	"github.com/ncnkit/lifecycle/internal/sitetemplate"
+	"github.com/ncnkit/lifecycle/ncn"
 )
 
 // writeAnsibleSite says what becomes of each of Ansible's hosts, and returns those that are nodes.
@@ -70,7 +71,7 @@ func describeWhyNoNode(h ansible.Host) string {
 func adviseFirstPatchRun(a *app, nodes []ansible.Host) advice.Text {
 	var hints []string
 	if len(nodes) > 1 {
-		total := time.Duration(len(nodes)) * assumedNodeTime
+		total := time.Duration(len(nodes)) * ncn.AssumedNodeTime
 		hints = append(hints, fmt.Sprintf("Patching %d hosts one at a time takes roughly %s. "+
 			"To patch several at once, add --max-concurrent N.", len(nodes), formatDuration(total)))
 	}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job/rollout"
 )
 
 // Estimate is a forecast for an open rollout.
@@ -29,7 +30,7 @@ func (s Status) Estimate(now time.Time) (e Estimate) {
 
 	isBlocked := c.running == 0 && state.Blocker.Detail != ""
 	isLate := false
-	queues := map[queue][]time.Duration{}
+	queues := map[queue][]task{}
 	for i := range state.Hosts {
 		h := &state.Hosts[i]
 		var needs time.Duration
@@ -44,10 +45,10 @@ func (s Status) Estimate(now time.Time) (e Estimate) {
 				isLate = isLate || spent >= needs
 				e.Overdue = e.Overdue || spent >= 2*needs
 			}
-			queues[q] = slices.Insert(queues[q], 0, max(0, needs-spent))
+			queues[q] = slices.Insert(queues[q], 0, task{dec.group[i], max(0, needs-spent)})
 		case h.isWaiting():
 			isBlocked = isBlocked || h.Held != ""
-			queues[q] = append(queues[q], needs)
+			queues[q] = append(queues[q], task{dec.group[i], needs})
 		}
 	}
 
@@ -63,27 +64,84 @@ func (s Status) Estimate(now time.Time) (e Estimate) {
 	return e
 }
 
-// queue identifies hosts that may run side by side. Queues run one after the other.
-type queue struct{ wave, group, width int }
+// Estimate returns how long a rollout that has not started takes, including its soaks but no wait
+// for a window. timeOf returns the time for one host, or 0 if the host has no work.
+//
+// isNarrow is true if a higher MaxConcurrent would shorten the rollout, provided that
+// MaxUnavailable rises with it.
+func (r *Rollout) Estimate(timeOf func(host string) time.Duration) (total time.Duration, isNarrow bool) {
+	wide := *r
+	wide.Policy.MaxConcurrent, wide.Policy.MaxUnavailable = len(r.Hosts), rollout.IntOrPercent{}
+
+	total = r.sumTimes(timeOf)
+	return total, wide.sumTimes(timeOf) < total
+}
+
+// sumTimes returns 0 for an invalid rollout.
+func (r *Rollout) sumTimes(timeOf func(host string) time.Duration) time.Duration {
+	sim, err := r.newSimulation(time.Now(), nil)
+	if err != nil {
+		return 0
+	}
+
+	dec, queues := sim.rules, map[queue][]task{}
+	for i := range sim.state.Hosts {
+		if needs := timeOf(sim.state.Hosts[i].Host); needs > 0 {
+			q := dec.queueOf(i)
+			queues[q] = append(queues[q], task{dec.group[i], needs})
+		}
+	}
+	return dec.sumQueuesAndSoaks(queues, sim.now)
+}
+
+// queue identifies hosts that may run side by side. Queues run one after the other. A group waits
+// for more groups than any of those do, so their number separates it from them.
+type queue struct{ wave, group, groupsBefore int }
+
+// task is the time that a host of a group still needs.
+type task struct {
+	group int
+	needs time.Duration
+}
 
 func (dec *decider) queueOf(i int) queue {
-	q := queue{wave: max(dec.wave[i], dec.counts.lastOpenedWave), width: min(dec.width, dec.maxUnavailable)}
+	q := queue{wave: max(dec.wave[i], dec.counts.lastOpenedWave)}
 	if dec.Serial || dec.canaryPerGroup {
 		q.group = dec.group[i]
-		q.width = min(q.width, cmp.Or(dec.groupWidth[q.group], q.width))
+	}
+	if dec.after != nil {
+		q.groupsBefore = len(dec.after[dec.group[i]])
 	}
 	return q
 }
 
-func (dec *decider) sumQueuesAndSoaks(queues map[queue][]time.Duration, now time.Time) (sum time.Duration) {
+// timeOfQueue returns the time at the rollout's width, or that of the slowest group at its own.
+func (dec *decider) timeOfQueue(tasks []task) time.Duration {
+	byGroup := map[int][]task{}
+	for _, t := range tasks {
+		byGroup[t.group] = append(byGroup[t.group], t)
+	}
+
+	longest := timeAtWidth(tasks, min(dec.width, dec.maxUnavailable))
+	for group, own := range byGroup {
+		longest = max(longest, timeAtWidth(own, cmp.Or(dec.groupWidth[group], len(own))))
+	}
+	return longest
+}
+
+func timeAtWidth(tasks []task, width int) time.Duration {
+	lanes := make([]time.Duration, max(1, min(width, len(tasks))))
+	for i, t := range tasks {
+		lanes[i%len(lanes)] += t.needs
+	}
+	return slices.Max(lanes)
+}
+
+func (dec *decider) sumQueuesAndSoaks(queues map[queue][]task, now time.Time) (sum time.Duration) {
 	waves := map[int]bool{}
 	for q, tasks := range queues {
 		waves[q.wave] = true
-		lanes := make([]time.Duration, max(1, min(q.width, len(tasks))))
-		for i, task := range tasks {
-			lanes[i%len(lanes)] += task
-		}
-		sum += slices.Max(lanes)
+		sum += dec.timeOfQueue(tasks)
 	}
 	if len(waves) == 0 {
 		return 0

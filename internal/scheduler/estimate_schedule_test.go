@@ -11,7 +11,7 @@ import (
 )
 
 // The hosts a1 to a4 and b1 to b4 take a minute each, and a soak takes 100 minutes.
-func TestEstimateSchedule(t *testing.T) {
+func TestEstimateBeforeTheStart(t *testing.T) {
 	soak := rollout.Waves{Soak: lifecycle.Duration(100 * time.Minute)}
 	tests := map[string]struct {
 		policy   rollout.Policy
@@ -38,10 +38,8 @@ func TestEstimateSchedule(t *testing.T) {
 				Hosts: []string{"a1", "a2", "a3", "a4", "b1", "b2", "b3", "b4"}, Policy: tt.policy,
 				Group: func(host string) string { return host[:1] }, CanaryPerGroup: true,
 			}}
-			schedule, err := r.Preview()
-			require.NoError(t, err)
 
-			total, isNarrow := EstimateSchedule(tt.policy, schedule.Hosts, time.Minute)
+			total, isNarrow := r.Estimate(func(string) time.Duration { return time.Minute })
 
 			require.Equal(t, tt.minutes*time.Minute, total)
 			require.Equal(t, tt.isNarrow, isNarrow)
