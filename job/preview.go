@@ -12,6 +12,7 @@ import (
 	"github.com/ncnkit/lifecycle/internal/jobscope"
 	"github.com/ncnkit/lifecycle/internal/printable"
 	"github.com/ncnkit/lifecycle/internal/scheduler"
+	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
 )
@@ -308,11 +309,13 @@ func (pv *previewer) newPlanReporter(ctx context.Context) ReportPlan {
 func (pv *previewer) dryRunPlan(ctx context.Context, name string, plan *lifecycle.Plan, refusal error) HostStatus {
 	h := HostStatus{Name: name, State: HostWaiting}
 	var previews []engine.StepPreview
+	var phaser stepid.Phaser
 	if refusal == nil && !pv.skipsSteps {
 		refusal = guard.Call("the planning", func() (err error) {
 			if plan == nil {
 				return lifecycle.Invalid.Errorf("Rollout.Plan returned no plan")
 			}
+			phaser = stepid.NewPhaser(plan.Args)
 			named := *plan
 			named.ID = cmp.Or(plan.ID, "preview") // a real job assigns the run ID itself
 			previews, err = engine.DryRun(ctx, &named)
@@ -334,6 +337,7 @@ func (pv *previewer) dryRunPlan(ctx context.Context, name string, plan *lifecycl
 	for _, step := range previews {
 		h.Steps = append(h.Steps, journal.StepStatus{
 			ID: step.Step, Summary: step.Summary, Effect: step.Effect, Outcome: step.Verdict, Message: step.Detail,
+			Phase: phaser.Next(step.Step, step.Summary, false).Title,
 		})
 	}
 	return h

@@ -8,6 +8,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/runenv"
+	"github.com/ncnkit/lifecycle/internal/stepid"
 )
 
 // Status is the state of a run and its steps, computed from the run's records.
@@ -35,6 +36,9 @@ type StepStatus struct {
 	Summary string           `json:"summary"`
 	Effect  lifecycle.Effect `json:"effect"`
 	Help    string           `json:"help,omitempty"`
+	// Phase is the title of the part of the run that the step belongs to, such as "Drain". Show
+	// consecutive steps with the same Phase as one. The titles are for display, and may change.
+	Phase string `json:"phase,omitempty"`
 	// Disrupts marks a step after which the target is not intact: see [lifecycle.Step.Disrupts].
 	Disrupts bool `json:"disrupts,omitempty"`
 	// Begun marks a step with an intent but no result, whose effect may or may not have happened.
@@ -88,6 +92,7 @@ func StatusOf(records []Record) Status {
 		index        map[string]int // position in s.Steps, by step ID
 		firstFinally int            // the index of the first Finally step
 		next         int            // the index from which steps may still run
+		request      json.RawMessage
 	)
 
 	for _, r := range records {
@@ -100,6 +105,7 @@ func StatusOf(records []Record) Status {
 		if r.Plan != nil {
 			index = s.applyPlan(r)
 			firstFinally = len(r.Plan.Steps)
+			request = r.Plan.Args
 		}
 
 		switch r.Type {
@@ -118,7 +124,17 @@ func StatusOf(records []Record) Status {
 	}
 
 	s.markProgress(min(next, len(s.Steps)), findBlocker(records))
+	s.setPhases(stepid.NewPhaser(request))
 	return s
+}
+
+// setPhases sets each step's Phase. A step that a failure has left out keeps its planned phase.
+func (s *Status) setPhases(phaser stepid.Phaser) {
+	hasFailed := false
+	for i, step := range s.Steps {
+		s.Steps[i].Phase = phaser.Next(step.ID, step.Summary, hasFailed && step.Label() != "").Title
+		hasFailed = hasFailed || step.Outcome == lifecycle.OutcomeFailed
+	}
 }
 
 // applyPlan replaces the steps with those of the record's plan, and returns their indexes by ID.

@@ -101,14 +101,7 @@ func (s *Site) CheckNotLocal(op Op, node string) error {
 //
 // Errors: Invalid, NotFound, and the inventory's errors. Other errors are in [NodeState.Errors].
 func (s *Site) NodeStates(ctx context.Context, hosts ...string) ([]NodeState, error) {
-	bound := s.bind()
-	states, err := bound.readNodeStates(ctx, hosts...)
-	if err != nil {
-		return states, err
-	}
-	bound.addFailedSoaks(ctx, states)
-	bound.addLentPods(ctx, states)
-	return states, lifecycle.Wrap(ctx.Err(), "")
+	return s.bind().readStatesWithProblems(ctx, hosts)
 }
 
 // UnavailableNodes returns the masters and workers that are cordoned, not ready or missing from

@@ -7,6 +7,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/advice"
+	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -130,7 +131,7 @@ func (l *blockerList) addDryRun(h job.HostStatus, verdict error) {
 			l.add(onlyWarns, h.Name, step.Message)
 		}
 		if step.Outcome == lifecycle.OutcomeRefused {
-			cause := advice.StepName(step.ID, step.Summary) + ": " + step.Message
+			cause := stepid.Name(step.ID, step.Summary) + ": " + step.Message
 			l.add(wouldBeRefused, h.Name, cause).markVerdictIf(isVerdict)
 			isVerdict = false // a host's error is its first refusal
 		}

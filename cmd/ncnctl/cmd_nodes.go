@@ -201,21 +201,10 @@ func formatNodeStatus(n ncn.NodeState, runner string) string {
 		return strings.Join(unusual, ", ")
 	case len(n.Problems) > 0:
 		return "needs-attention"
-	case isHealthUnknown(n):
+	case n.IsHealthUnknown():
 		return "unknown"
 	}
 	return cmp.Or(summarizeKubernetes(n), string(n.Reachability), "unknown")
-}
-
-// isHealthUnknown reports whether a source that could reveal a problem has not responded. The BMC
-// has nothing to add about a node that responds itself.
-func isHealthUnknown(n ncn.NodeState) bool {
-	for source := range n.Errors {
-		if source != "power" || n.Reachability != ncn.NodeReachable {
-			return true
-		}
-	}
-	return false
 }
 
 // printNodeNotes prints the problems of the nodes. A note that applies to several nodes appears

@@ -69,8 +69,7 @@ func TestEveryOperationHasACommand(t *testing.T) {
 	}
 }
 
-// The program compares no step ID, so that the library can change its plans. The IDs that
-// only affect the display are in phases.go; see TestEveryPhaseBeginsAtARealStep.
+// The program compares no step ID, so that the library can change its plans.
 func TestProgramKnowsNoStepID(t *testing.T) {
 	site := fakes.NewCluster(t, fakes.Layout{Masters: 3, Workers: 3, Storage: 4}).Site()
 	isStep := map[string]bool{}

@@ -2,79 +2,18 @@ package main
 
 import (
 	"cmp"
-	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/internal/advice"
+	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/job"
-	"github.com/ncnkit/lifecycle/kube"
-	"github.com/ncnkit/lifecycle/ncn"
 )
 
 // quickPhase is the duration below which logs omit a phase, and the checklist omits a minor one.
 const quickPhase = 5 * time.Second
 
-const cleanupTitle = "Cleanup"
-
-// drainStep cordons the node, and evicts the pods that the job's policy selects.
-const drainStep = "drain"
-
-// phaseTitles has the steps that begin a phase. Any other step belongs to the phase before it, so a
-// new step needs no entry.
-var phaseTitles = map[string]string{
-	"identify":          "Preflight checks",
-	"wait-capacity":     "Preflight checks",
-	"record":            "Preflight checks",
-	drainStep:           "Drain",
-	"osds-drain":        "Drain OSDs",
-	"ceph-noout":        "Stop Ceph",
-	"stop-for-backup":   "Backup",
-	"backup":            "Backup",
-	"etcd-leave":        "Leave etcd",
-	"wipe":              "Wipe",
-	"power-off":         "Power off",
-	"power-on":          "Power on",
-	"reboot":            "Reboot",
-	"admit":             "Install",
-	"boot":              "Boot",
-	"stop-for-restore":  "Restore",
-	"restore":           "Restore",
-	"kubeadm-join":      "Rejoin cluster",
-	"api-server":        "Rejoin cluster",
-	"rejoin":            "Rejoin cluster",
-	"ceph-return":       "Rejoin cluster",
-	"configured":        "Configure",
-	"wait-healthy":      "Health checks",
-	"verify":            "Health checks",
-	"uncordon":          "Return to service",
-	"return-to-service": "Return to service",
-	"resume":            "Return to service",
-}
-
-// phaseTitlesOf returns the phase titles for a job. With --no-drain, the drain step only cordons.
-func phaseTitlesOf(s job.Status) map[string]string {
-	titles := maps.Clone(phaseTitles)
-	if spec, err := job.SpecOf[ncn.Spec](s); err == nil && !evictsPods(spec) {
-		titles[drainStep] = "Cordon"
-	}
-	return titles
-}
-
-func evictsPods(spec ncn.Spec) bool {
-	return spec.Drain == nil || spec.Drain.Default.Action != kube.Skip
-}
-
-// cleanupSteps has the cleanup steps that cannot be recognized by their names.
-var cleanupSteps = []string{"cfs-enable", unlockStep}
-
-// unlockStep ends with a warning if it leaves the node out of service.
-const unlockStep = "unlock"
-
-// armingSteps are the steps of which a plan has at least one if it can leave its node armed.
-var armingSteps = []string{"arm", "arm-system", "disarm", "final-disarm", "wipe"}
+func phaseTitlesOf(s job.Status) stepid.Phaser { return stepid.NewPhaser(s.Spec) }
 
 // stepProgress is a step that has begun. Its outcome is empty until it ends.
 type stepProgress struct {
@@ -88,7 +27,7 @@ type stepProgress struct {
 	isWarning bool
 }
 
-func (s stepProgress) name() string { return advice.StepName(s.id, s.summary) }
+func (s stepProgress) name() string { return stepid.Name(s.id, s.summary) }
 
 // phase is a sequence of steps that is shown as one line, such as "Drain".
 type phase struct {
@@ -99,46 +38,19 @@ type phase struct {
 }
 
 // groupIntoPhases folds the steps of a run, in the order in which they ran, into phases.
-func groupIntoPhases(steps []stepProgress, titles map[string]string) (phases []phase) {
-	current := "" // the title that a step without its own inherits
+func groupIntoPhases(steps []stepProgress, phaser stepid.Phaser) (phases []phase) {
 	hasFailed := false
 	for _, step := range steps {
-		title := cmp.Or(titles[step.id], current)
-		isMinor := false
-		action, isAction := strings.CutPrefix(step.id, "action-")
-		if !isAction {
-			action, isAction = strings.CutPrefix(step.id, "up-after-")
-		}
-		switch {
-		case hasFailed, isCleanupStep(step.id):
-			title, isMinor = cleanupTitle, true
-		case isAction:
-			name, _, _ := strings.Cut(action, "/")
-			title = "Action " + name
-			current = ""
-		case title != "":
-			current = title
-		case strings.HasPrefix(step.id, "check-"):
-			title = "Checks"
-		case strings.HasPrefix(step.id, "settle-"):
-			title, isMinor = "Checks", true
-		default:
-			title, isMinor = step.name(), true
-		}
-
-		if len(phases) == 0 || phases[len(phases)-1].title != title {
-			phases = append(phases, phase{title: title, isMinor: isMinor})
+		next := phaser.Next(step.id, step.summary, hasFailed)
+		if len(phases) == 0 || phases[len(phases)-1].title != next.Title {
+			phases = append(phases, phase{title: next.Title, isMinor: next.IsMinor})
 		}
 		last := &phases[len(phases)-1]
-		step.isMain = titles[step.id] == title
+		step.isMain = next.IsMain
 		last.steps = append(last.steps, step)
 		hasFailed = hasFailed || step.outcome == lifecycle.OutcomeFailed
 	}
 	return phases
-}
-
-func isCleanupStep(id string) bool {
-	return strings.HasPrefix(id, "final-") || strings.HasSuffix(id, "cleanup") || slices.Contains(cleanupSteps, id)
 }
 
 // duration returns how long the phase has taken. now is the end of a step that is still running.

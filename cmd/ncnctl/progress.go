@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/job"
 )
 
@@ -43,16 +44,16 @@ type progressView interface {
 // jobProgress is a running job.
 type jobProgress struct {
 	id                   string
-	titles               map[string]string // phase titles by step ID
-	done, skipped, total int               // numbers of hosts; only total includes jobLevel
-	jobLevel             []string          // the hosts that are not nodes
+	phaser               stepid.Phaser
+	done, skipped, total int      // numbers of hosts; only total includes jobLevel
+	jobLevel             []string // the hosts that are not nodes
 	wait                 notice
 	nodes                []*nodeProgress // the running nodes
 	failures             []*nodeProgress // the failed nodes, even if their cleanup is still running
 }
 
 func newJobProgress(begin lifecycle.Event, s job.Status) *jobProgress {
-	j := &jobProgress{id: begin.Job, titles: phaseTitlesOf(s), total: begin.Total}
+	j := &jobProgress{id: begin.Job, phaser: phaseTitlesOf(s), total: begin.Total}
 	for _, h := range s.Hosts {
 		switch {
 		case h.JobLevel:
@@ -81,7 +82,7 @@ func (j *jobProgress) hasOneNode() bool { return j.total <= 1 }
 type nodeProgress struct {
 	name, run   string
 	start       time.Time
-	titles      map[string]string // phase titles by step ID
+	phaser      stepid.Phaser
 	steps       []stepProgress
 	shownPhases int
 	wait        notice
@@ -213,7 +214,7 @@ func (p *progressDisplay) applyNodeEvent(e lifecycle.Event) {
 			j.failures = slices.DeleteFunc(j.failures, func(other *nodeProgress) bool { return other == n })
 		}
 		n.beginStep(e)
-		phases := groupIntoPhases(n.steps, n.titles)
+		phases := groupIntoPhases(n.steps, n.phaser)
 		p.showEndedPhases(j, n, phases[:len(phases)-1]) // the last phase is still running
 		p.view.stepChanged(n)
 	case lifecycle.EventWait:
@@ -228,7 +229,7 @@ func (p *progressDisplay) applyNodeEvent(e lifecycle.Event) {
 			j.noteFailure(n, n.steps[len(n.steps)-1].name()+": "+e.Detail, e.Time)
 		}
 	case lifecycle.EventHostEnd:
-		p.showEndedPhases(j, n, groupIntoPhases(n.steps, n.titles))
+		p.showEndedPhases(j, n, groupIntoPhases(n.steps, n.phaser))
 		p.endNode(j, n, e)
 	}
 }
@@ -270,7 +271,7 @@ func (p *progressDisplay) findJob(id string) *jobProgress {
 func (p *progressDisplay) findOrAddNode(e lifecycle.Event) (*jobProgress, *nodeProgress) {
 	j := p.findJob(e.Job)
 	if j == nil {
-		j = &jobProgress{id: e.Job, titles: phaseTitles}
+		j = &jobProgress{id: e.Job}
 		p.jobs = append(p.jobs, j)
 	}
 
@@ -283,7 +284,7 @@ func (p *progressDisplay) findOrAddNode(e lifecycle.Event) (*jobProgress, *nodeP
 		return j, j.nodes[i]
 	}
 
-	n := &nodeProgress{name: e.Node, run: e.Run, start: e.Time, titles: j.titles}
+	n := &nodeProgress{name: e.Node, run: e.Run, start: e.Time, phaser: j.phaser}
 	j.nodes = append(j.nodes, n)
 	return j, n
 }
@@ -328,7 +329,7 @@ func (n *nodeProgress) isAtStep(id string) bool {
 
 // currentPhase returns the node's last phase. Before the first step, the node is being planned.
 func (n *nodeProgress) currentPhase() phase {
-	phases := groupIntoPhases(n.steps, n.titles)
+	phases := groupIntoPhases(n.steps, n.phaser)
 	if len(phases) == 0 {
 		return phase{title: "Planning", steps: []stepProgress{{start: n.start}}}
 	}
@@ -344,7 +345,7 @@ func (n *nodeProgress) describeEnd(end lifecycle.Event) string {
 	case lifecycle.OutcomeUnchanged:
 		return "skipped: nothing to do"
 	case lifecycle.OutcomeFailed:
-		for _, p := range groupIntoPhases(n.steps, n.titles) {
+		for _, p := range groupIntoPhases(n.steps, n.phaser) {
 			if p.outcome() == lifecycle.OutcomeFailed {
 				return p.title + " " + p.describeEnd()
 			}

@@ -8,6 +8,7 @@ import (
 	"github.com/jedib0t/go-pretty/v6/text"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/stepid"
 )
 
 // minVisibleWait is the time that a wait must last to appear on the screen.
@@ -91,7 +92,7 @@ func (v *checklistView) formatRow(outcome lifecycle.Outcome, title, result strin
 // printWarning prints a step's warning, if it has one.
 func (v *checklistView) printWarning(node string, step stepProgress, hasNodeFailed bool) {
 	// The report of a failure says that the node is out of service, and how to return it.
-	isReportedLater := step.id == unlockStep && hasNodeFailed
+	isReportedLater := step.id == stepid.Unlock && hasNodeFailed
 	if step.isWarning && !isReportedLater {
 		v.out.printLines(v.formatMarked("!", text.FgYellow, node+": "+step.name()+": "+step.message))
 	}

@@ -2,10 +2,6 @@ package main
 
 import (
 	"io"
-	"maps"
-	"os"
-	"regexp"
-	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -216,20 +212,6 @@ func TestWaitForAnotherNodeIsLoggedWhileOwnNodesRun(t *testing.T) {
 	})
 }
 
-// A renamed step would otherwise slip into the phase before it.
-func TestEveryPhaseBeginsAtARealStep(t *testing.T) {
-	var known []byte
-	for _, file := range []string{"ncn/testdata/plans.txt", "crus/noderun.go", "internal/stepid/stepid.go"} {
-		text, err := os.ReadFile("../../" + file)
-		require.NoError(t, err)
-		known = append(known, text...)
-	}
-
-	for _, id := range slices.AppendSeq(slices.Concat(cleanupSteps, armingSteps), maps.Keys(phaseTitles)) {
-		require.True(t, regexp.MustCompile(`\t(finally )?`+id+` |= "`+id+`"`).Match(known), id)
-	}
-}
-
 func TestPhasesOfActionsAndUnknownSteps(t *testing.T) {
 	var steps []stepProgress
 	const ids = "drain taint action-bios/copy action-bios/flash up-after-bios check-own boot-id settle-own unlock"
@@ -238,7 +220,7 @@ func TestPhasesOfActionsAndUnknownSteps(t *testing.T) {
 	}
 
 	var titles []string
-	for _, p := range groupIntoPhases(steps, phaseTitles) {
+	for _, p := range groupIntoPhases(steps, phaseTitlesOf(job.Status{})) {
 		titles = append(titles, p.title)
 	}
 

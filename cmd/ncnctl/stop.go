@@ -12,6 +12,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/advice"
+	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/journal"
 )
@@ -172,13 +173,13 @@ func describeInterruptedHost(s job.Status, h job.HostStatus) string {
 			continue
 		}
 		if step.Effect != lifecycle.Read {
-			last = advice.StepName(step.ID, step.Summary) + " (" + cmp.Or(string(step.Outcome), "interrupted") + ")"
+			last = stepid.Name(step.ID, step.Summary) + " (" + cmp.Or(string(step.Outcome), "interrupted") + ")"
 		}
 		if step.Effect != lifecycle.Read && step.Outcome == lifecycle.OutcomeDone {
 			hasChanged = true
 		}
 		if step.Disrupts {
-			disruptions = append(disruptions, advice.StepName(step.ID, step.Summary))
+			disruptions = append(disruptions, stepid.Name(step.ID, step.Summary))
 		}
 	}
 
@@ -201,7 +202,7 @@ func describeInterruptedHost(s job.Status, h job.HostStatus) string {
 func mayBeArmed(h job.HostStatus) bool {
 	return slices.ContainsFunc(h.Steps, func(s journal.StepStatus) bool {
 		mayHaveRun := s.Begun || s.Outcome != "" || h.Disrupted || len(h.EarlierRuns) > 0
-		return slices.Contains(armingSteps, s.ID) && mayHaveRun
+		return stepid.MayArm(s.ID) && mayHaveRun
 	})
 }
 
