@@ -27,7 +27,7 @@ type (
 func TestStartFirstChoosesItsPods(t *testing.T) {
 	annotate := func(value string, hasProbe bool) func(*deployment) {
 		return func(w *deployment) {
-			w.Annotations, w.ReadinessProbe = map[string]string{kube.StartFirstAnnotation: value}, hasProbe
+			w.Annotations, w.ReadinessProbe = map[string]string{"lifecycle.ncnkit.io/start-first": value}, hasProbe
 		}
 	}
 	unchanged, optIn := func(*deployment) {}, annotate("true", true)

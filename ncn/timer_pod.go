@@ -14,18 +14,19 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/gate"
 )
 
-// WaitingLabel marks the nodes that the successor of a pod should avoid: see [Timer.RunInPod]. The
+// waitingLabel marks the nodes that the successor of a pod should avoid: see [Timer.RunInPod]. The
 // successor removes it.
-const WaitingLabel = "lifecycle.ncnkit.io/waiting"
+const waitingLabel = "lifecycle.ncnkit.io/waiting"
 
 // RunInPod is [Timer.Run] for a program in the only pod of a Deployment, whose journal may end with
 // the pod. The pod's node replaces Site.LocalNode.
 //
-// If that node needs the work, and a schedulable node does not, RunInPod starts no job. It sets
-// [WaitingLabel] on the nodes that need the work, deletes the pod, and reports PodIsEnding. Give
-// the pod a preferred node affinity against that label. If all schedulable nodes need the work, the
-// others go first. The only schedulable node is always deferred, and the pod stays while its
-// journal has an open job.
+// If that node needs the work, and a schedulable node does not, RunInPod starts no job. It sets the
+// label lifecycle.ncnkit.io/waiting on the nodes that need the work, deletes the pod, and reports
+// PodIsEnding. Give the pod a preferred node affinity against that label.
+//
+// If all schedulable nodes need the work, the others go first. The only schedulable node is always
+// deferred, and the pod stays while its journal has an open job.
 //
 // Pass [lifecycle.WithWindDown] for SIGTERM, and give the pod a grace period that covers a reboot.
 // RunInPod then finishes a reboot that has begun, and cancels its job, which uncordons a drained
@@ -199,7 +200,7 @@ func (p *podCall) leave(ctx context.Context) error {
 	return callWithTimeout(ctx, func(ctx context.Context) error { return p.site.Kube.DeletePod(ctx, p.pod.Ref(), nil) })
 }
 
-// labelOnly sets WaitingLabel on the named nodes, and removes it from all others.
+// labelOnly sets waitingLabel on the named nodes, and removes it from all others.
 func (p *podCall) labelOnly(ctx context.Context, names []string) (hasChanged bool, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
@@ -213,11 +214,11 @@ func (p *podCall) labelOnly(ctx context.Context, names []string) (hasChanged boo
 		if slices.Contains(names, n.Name) {
 			value = new("true")
 		}
-		if _, hasLabel := n.Labels[WaitingLabel]; hasLabel == (value != nil) {
+		if _, hasLabel := n.Labels[waitingLabel]; hasLabel == (value != nil) {
 			continue
 		}
 		hasChanged = true
-		patch := kube.NodePatch{Labels: map[string]*string{WaitingLabel: value}}
+		patch := kube.NodePatch{Labels: map[string]*string{waitingLabel: value}}
 		if _, err := p.site.Kube.PatchNode(ctx, n.Name, patch); err != nil && !errors.Is(err, lifecycle.NotFound) {
 			return hasChanged, err
 		}

@@ -43,7 +43,7 @@ func startLabWithSecrets(t *testing.T) *lab.Lab {
 	}
 
 	file.SCSD = false
-	file.S3.RoleARN = lab.RoleARN
+	file.S3.RoleARN = "arn:aws:iam:::role/lab"
 	delete(file.Secrets, "s3")
 
 	text, err = yaml.Marshal(file)

@@ -141,8 +141,8 @@ func TestBucketTakesKeysOrARole(t *testing.T) {
 		wantErr error
 	}{
 		"wrong keys and no role": {wantErr: lifecycle.Unauthenticated},
-		"the lab's role":         {role: lab.RoleARN},
-		"another role":           {role: lab.RoleARN + "2", wantErr: lifecycle.Denied},
+		"the lab's role":         {role: "arn:aws:iam:::role/lab"},
+		"another role":           {role: "arn:aws:iam:::role/lab2", wantErr: lifecycle.Denied},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {

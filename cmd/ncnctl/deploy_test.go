@@ -10,7 +10,6 @@ import (
 	"github.com/stretchr/testify/require"
 	"sigs.k8s.io/yaml"
 
-	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/ncn/podrun"
 	"github.com/ncnkit/lifecycle/sitefile"
 )
@@ -68,6 +67,6 @@ func TestInClusterManifestConfiguresNcnctl(t *testing.T) {
 	defer site.Close()
 	require.NoError(t, grammar.Unattended.checkRepeatFlags(&app{globalFlags: grammar.globalFlags}))
 	require.NoError(t, grammar.Unattended.checkHasMetrics(site))
-	require.Contains(t, deployment, "{key: "+ncn.WaitingLabel+", operator: DoesNotExist}")
+	require.Contains(t, deployment, "{key: lifecycle.ncnkit.io/waiting, operator: DoesNotExist}")
 	require.Contains(t, readManifest(t, "deploy/ncnctl.Containerfile")[0], "\nFROM "+podrun.DefaultImage+"\n")
 }

@@ -1,6 +1,9 @@
 package fakebmc
 
-import "net"
+import (
+	"net"
+	"time"
+)
 
 // ServePipe is Serve for one client in testing/synctest. ServePipe also returns the client's
 // connection.
@@ -27,3 +30,9 @@ func (p pipeSocket) WriteTo(data []byte, _ net.Addr) (int, error) { return p.Wri
 type silentlyClosing struct{ net.Conn }
 
 func (silentlyClosing) Close() error { return nil }
+
+// WithCallTimeout returns c with another time limit for the calls to its Backend.
+func WithCallTimeout(c Config, d time.Duration) Config {
+	c.callTimeout = d
+	return c
+}

@@ -113,7 +113,7 @@ func (s *Server) expireBootFlags(seq int) {
 		return
 	}
 
-	ctx, cancel := context.WithTimeout(s.ctx, s.cfg.CallTimeout)
+	ctx, cancel := context.WithTimeout(s.ctx, s.cfg.callTimeout)
 	defer cancel()
 	_ = s.cfg.Backend.SetBoot(ctx, s.cfg.BMC, power.Boot{Device: power.DeviceNone})
 }

@@ -82,7 +82,7 @@ func (s *Server) adaptToIPMIHandler(do commandFunc) ipmiHandler {
 			return nil, types.CodeNodeBusy, nil
 		}
 		defer s.calls.Done()
-		ctx, cancel := context.WithTimeout(s.ctx, s.cfg.CallTimeout)
+		ctx, cancel := context.WithTimeout(s.ctx, s.cfg.callTimeout)
 		defer cancel()
 
 		e := s.newEvent(h, "")

@@ -46,9 +46,9 @@ type Config struct {
 	// drivers/modules/ipmitool.py).
 	Manufacturer uint32
 
-	// CallTimeout is the time limit of a call to Backend; 0 means 30 seconds. After a timeout, the
+	// callTimeout is the time limit of a call to Backend; 0 means 30 seconds. After a timeout, the
 	// server sends no response.
-	CallTimeout time.Duration
+	callTimeout time.Duration
 	// AfterFunc starts the timer that invalidates boot flags 60 seconds after they are written, and
 	// returns a function that stops the timer. Nil means time.AfterFunc. A test can set AfterFunc
 	// to control the time.
@@ -132,8 +132,8 @@ func (c *Config) validateAndSetDefaults() error {
 	if c.Sessions <= 0 {
 		c.Sessions = bmc.MaxSessions
 	}
-	if c.CallTimeout <= 0 {
-		c.CallTimeout = defaultCallTimeout
+	if c.callTimeout <= 0 {
+		c.callTimeout = defaultCallTimeout
 	}
 	if c.AfterFunc == nil {
 		c.AfterFunc = func(d time.Duration, f func()) func() bool { return time.AfterFunc(d, f).Stop }

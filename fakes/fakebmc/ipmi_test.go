@@ -408,7 +408,7 @@ func TestAbandonedSessionExpires(t *testing.T) {
 	})
 }
 
-// A hanging backend call is canceled after CallTimeout, or at once by Close.
+// A hanging backend call is canceled after callTimeout, or at once by Close.
 func TestBackendHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ended := make(chan error, 1)
@@ -420,7 +420,7 @@ func TestBackendHangs(t *testing.T) {
 			return false, ctx.Err()
 		}}
 
-		_, c := openPipeSession(t, fakebmc.Config{Backend: m, CallTimeout: 50 * time.Millisecond})
+		_, c := openPipeSession(t, fakebmc.WithCallTimeout(fakebmc.Config{Backend: m}, 50*time.Millisecond))
 		_, err := c.GetChassisStatus(t.Context())
 		require.Error(t, err)
 		require.ErrorIs(t, <-ended, context.DeadlineExceeded)

@@ -23,8 +23,8 @@ import (
 // bucketName is the bucket in which CSM keeps its own backups.
 const bucketName = "config-data"
 
-// RoleARN is the role that a gateway token can assume in a secured lab's S3 service.
-const RoleARN = "arn:aws:iam:::role/lab"
+// roleARN is the role that a gateway token can assume in a secured lab's S3 service.
+const roleARN = "arn:aws:iam:::role/lab"
 
 // fakeBucket serves a store as a private, path-style bucket, following the Amazon S3 API reference.
 // It also implements the STS action AssumeRoleWithWebIdentity.
@@ -129,7 +129,7 @@ func (b *fakeBucket) assumeRole(w http.ResponseWriter, r *http.Request) {
 	b.gateway.ServeHTTP(response, probe)
 
 	isTokenRejected := response.Code == http.StatusUnauthorized || response.Code == http.StatusForbidden
-	if isTokenRejected || r.PostFormValue("RoleArn") != RoleARN {
+	if isTokenRejected || r.PostFormValue("RoleArn") != roleARN {
 		w.WriteHeader(http.StatusForbidden)
 		fmt.Fprint(w, "<ErrorResponse><Error><Code>AccessDenied</Code></Error></ErrorResponse>")
 		return

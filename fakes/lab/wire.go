@@ -19,18 +19,22 @@ const (
 	// Kubernetes is the Kubernetes API. A watch is recorded when it starts, and lists are not
 	// recorded.
 	Kubernetes Source = "kubernetes"
-	World      Source = "world"   // not seen on the wire: the state of a machine changed
-	Cluster    Source = "cluster" // not seen on the wire: the number of masters or storage nodes that may fail changed
+	World      Source = "world" // not seen on the wire: the state of a machine changed
 )
 
-// Values of Event.What for the sources World and Cluster. The other sources use words such as
+// Values of Event.What for the sources World and "cluster". The other sources use words such as
 // "auth" and "exec" for SSH, fakebmc.EventType for IPMI, "request" for HTTP and Redfish, and the
 // verb and resource for Kubernetes ("create pods/eviction").
 const (
 	Booted    = "boot"      // the operating system has booted; also logged for each machine at startup
 	Installed = "installed" // the machine got a new operating system
 	Down      = "down"      // the operating system is no longer reachable
-	Tolerates = "tolerates" // the cluster's fault tolerance changed
+)
+
+// The event for a change in the number of masters or storage nodes that may fail.
+const (
+	sourceCluster Source = "cluster"
+	tolerates            = "tolerates"
 )
 
 // Event is one line of wire.jsonl. The file also has the details of each request, which are meant

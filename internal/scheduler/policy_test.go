@@ -18,6 +18,11 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
+func parseAmount(text string) (amount rollout.IntOrPercent, err error) {
+	err = amount.UnmarshalText([]byte(text))
+	return amount, err
+}
+
 func TestIntOrPercent(t *testing.T) {
 	tests := map[string]struct {
 		amount rollout.IntOrPercent
@@ -33,7 +38,7 @@ func TestIntOrPercent(t *testing.T) {
 	}
 	for text, want := range tests {
 		t.Run("valid "+text, func(t *testing.T) {
-			got, err := rollout.ParseIntOrPercent(text)
+			got, err := parseAmount(text)
 
 			require.NoError(t, err)
 			require.Equal(t, want.amount, got)
@@ -45,7 +50,7 @@ func TestIntOrPercent(t *testing.T) {
 
 	for _, text := range []string{"x", "-1", "101%", "3,4", "5%,6%", "3;5%", "3 4", "3,", "%", "1e3", "99999999999"} {
 		t.Run("invalid "+text, func(t *testing.T) {
-			_, err := rollout.ParseIntOrPercent(text)
+			_, err := parseAmount(text)
 			require.ErrorIs(t, err, lifecycle.Invalid)
 		})
 	}
@@ -57,13 +62,13 @@ func FuzzParseAmount(f *testing.F) {
 		f.Add(text)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
-		a, err := rollout.ParseIntOrPercent(text)
+		a, err := parseAmount(text)
 		if err != nil {
 			require.ErrorIs(t, err, lifecycle.Invalid)
 			return
 		}
 
-		again, err := rollout.ParseIntOrPercent(a.String())
+		again, err := parseAmount(a.String())
 		require.NoError(t, err)
 		require.Equal(t, a, again)
 		require.GreaterOrEqual(t, a.HostCount(100), 0)

@@ -44,9 +44,9 @@ func (p IntOrPercent) String() string {
 // MarshalText returns the text form.
 func (p IntOrPercent) MarshalText() ([]byte, error) { return []byte(p.String()), nil }
 
-// UnmarshalText parses the text form. Any other text is [lifecycle.Invalid].
+// UnmarshalText parses "3", "25%", "3,25%" or "". Any other text is [lifecycle.Invalid].
 func (p *IntOrPercent) UnmarshalText(text []byte) error {
-	got, err := ParseIntOrPercent(string(text))
+	got, err := parseIntOrPercent(string(text))
 	if err != nil {
 		return err
 	}
@@ -54,8 +54,7 @@ func (p *IntOrPercent) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// ParseIntOrPercent parses "3", "25%", "3,25%" or "". Any other text is [lifecycle.Invalid].
-func ParseIntOrPercent(text string) (IntOrPercent, error) {
+func parseIntOrPercent(text string) (IntOrPercent, error) {
 	var amount IntOrPercent
 	if text == "" {
 		return amount, nil

@@ -27,9 +27,10 @@ const (
 
 // Defaults of [Config].
 const (
-	DefaultPrefix  = "/lifecycle/"
-	DefaultLease   = 15 * time.Second
-	DefaultTimeout = 15 * time.Second
+	DefaultPrefix = "/lifecycle/"
+	DefaultLease  = 15 * time.Second
+
+	defaultTimeout = 15 * time.Second
 )
 
 // Config configures a [Journal].
@@ -45,7 +46,7 @@ type Config struct {
 	// Lease is the time, in whole seconds, after which an unresponsive process loses its runs. etcd
 	// raises it to at least 1.5 election timeouts. Default: [DefaultLease].
 	Lease time.Duration
-	// Timeout limits how long one request is retried. Default: [DefaultTimeout].
+	// Timeout limits how long one request is retried. Default: 15 seconds.
 	Timeout time.Duration
 }
 
@@ -95,7 +96,7 @@ func New(cfg Config) *Journal {
 	cfg.Endpoints = slices.Clone(cfg.Endpoints)
 	cfg.Prefix = cmp.Or(cfg.Prefix, DefaultPrefix)
 	cfg.Lease = cmp.Or(cfg.Lease, DefaultLease)
-	cfg.Timeout = cmp.Or(cfg.Timeout, DefaultTimeout)
+	cfg.Timeout = cmp.Or(cfg.Timeout, defaultTimeout)
 
 	j := &Journal{
 		cfg:    cfg,

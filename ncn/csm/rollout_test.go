@@ -239,7 +239,7 @@ func TestLastUpgradeOfAClassHasItsPostUpgrade(t *testing.T) {
 		var events strings.Builder
 		site.Observer = func(e lifecycle.Event) { events.WriteString(e.String() + "\n") }
 		require.NoError(t, ncn.Upgrade(t.Context(), site, workers(), ncn.Image("boot-images", ofWorkers)))
-		require.Contains(t, events.String(), ncn.PostKubernetes)
+		require.Contains(t, events.String(), "post-kubernetes")
 		require.Contains(t, events.String(), "step post-upgrade")
 		require.False(t, hasRunReleaseScripts(cluster))
 	})

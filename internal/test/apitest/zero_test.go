@@ -70,7 +70,7 @@ func listFunctions() []any {
 		etcdv3.New,
 		job.Confirmed, job.JoinLate, job.New, job.AllowWaiting, job.SkipSteps, job.SubmitAdvice, job.WithID,
 		job.WithLabels,
-		rollout.IsJobPhase, rollout.ParseIntOrPercent, rollout.RunID,
+		rollout.IsJobPhase, rollout.RunID,
 		journal.CausesOf, journal.IsJob, journal.JobOfRun, journal.LastRecord, journal.NewDir, journal.NewMemory,
 		journal.Prune, journal.ReadStatus, journal.StatusOf, journal.SummaryOf,
 		kube.AddTaint, kube.AnyOwner, kube.AttachedVolumes, kube.AwaitAndRestoreNode, kube.CheckMayReplaceNode,

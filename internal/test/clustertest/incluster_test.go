@@ -45,7 +45,7 @@ func (c *cluster) rebootFromInside(t *testing.T) {
 	require.NotEqual(t, pods.started[0].Node, pods.started[1].Node)
 	require.NotContains(t, pods.readLogs(), "safe-to-evict")
 	require.Regexp(t, `lifecycle_timer_blocked\S+ 0`, pods.readMetrics())
-	require.Empty(t, c.kubectl(t, "", "get nodes -o name -l "+ncn.WaitingLabel))
+	require.Empty(t, c.kubectl(t, "", "get nodes -o name -l lifecycle.ncnkit.io/waiting"))
 	c.removeApp(t, controllerNamespace)
 	c.removeApp(t, "kiosk")
 }

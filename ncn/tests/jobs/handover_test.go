@@ -65,7 +65,7 @@ func TestJobDoesAllOtherNodesBeforeItsHandover(t *testing.T) {
 	}{
 		"ncn-m002": {
 			spec:     rig.UpgradeSpec(rig.NineNodes[:6]...),
-			wantLeft: []string{"ncn-m002", ncn.PostKubernetes},
+			wantLeft: []string{"ncn-m002", "post-kubernetes"},
 		},
 		"ncn-w001": {
 			spec:     ncn.Spec{Op: ncn.OpReboot, Hosts: threeWorkers, Policy: rollout.Policy{Canary: 1}},

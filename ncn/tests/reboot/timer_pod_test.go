@@ -78,7 +78,7 @@ func (c *podCluster) runForTwoHours(opts ...lifecycle.Option) (errs []error) {
 func (c *podCluster) listLabeled() []string {
 	return slices.DeleteFunc(slices.Clone(c.timer.Spec.Hosts), func(name string) bool {
 		n, _ := c.k8s.Node(name)
-		return n.Labels[ncn.WaitingLabel] == ""
+		return n.Labels["lifecycle.ncnkit.io/waiting"] == ""
 	})
 }
 
