@@ -32,8 +32,7 @@ func TestStepsHaveTheirPhasesInPreviewAndStatus(t *testing.T) {
 			require.NoError(t, err)
 
 			want := []string{
-				"Preflight checks", title, "Reboot", "Boot", "Rejoin cluster", "Health checks", "Return to service",
-				"Cleanup",
+				"Preflight checks", title, "Reboot", "Boot", "Health checks", "Return to service", "Cleanup",
 			}
 			require.Equal(t, want, listPhases(preview.Job))
 			require.Equal(t, want, listPhases(status))

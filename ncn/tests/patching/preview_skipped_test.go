@@ -34,8 +34,11 @@ func TestPreviewSaysWhetherARepairHasNothingToDo(t *testing.T) {
 			require.Equal(t, spec.Hosts, previewSkipped(f, spec))
 
 			require.NoError(t, f.Jobs().Run(t.Context(), ncn.Spec{Op: ncn.OpDrain, Hosts: spec.Hosts}))
+			if op == ncn.OpPowerOn {
+				require.NoError(t, f.Jobs().Run(t.Context(), ncn.Spec{Op: ncn.OpPowerOff, Hosts: spec.Hosts}))
+			}
 
-			require.Empty(t, previewSkipped(f, spec), "a drained node is locked")
+			require.Empty(t, previewSkipped(f, spec))
 		})
 	}
 }
