@@ -81,14 +81,16 @@ func (s *Service) adviseBriefly(status Status) (all []Advice) {
 			all = append(all, Advice{Remedy: RemedyDetail, Host: h.Name})
 		}
 	}
-	mayHaveFailedSoak := status.Halted != "" && status.Policy.Waves.Soak > 0
+	hasFailedSoak := slices.ContainsFunc(status.Hosts, func(h HostStatus) bool { return h.FailedSoak != "" })
+	mayHaveFailedSoak := status.Halted != "" && status.Policy.Waves.Soak > 0 && !hasFailedSoak
 	if mayHaveFailedSoak && all == nil {
-		all = append(all, Advice{Remedy: RemedyDetail}) // an overview does not contact the hosts
+		all = append(all, Advice{Remedy: RemedyDetail}) // an overview has little time to check the hosts
 	}
 	all = append(all, adviseOptions(status)...)
 	all = append(all, s.adviseHowToContinue(status)...)
 
-	isInProgress := status.State == lifecycle.StateOpen && status.Paused == "" && status.Activity != ActivityInterrupted
+	isPaused := status.Paused != "" || status.hasHostInState(HostHeld)
+	isInProgress := status.State == lifecycle.StateOpen && !isPaused && status.Activity != ActivityInterrupted
 	return slices.DeleteFunc(all, func(a Advice) bool { return isInProgress && a.Remedy == RemedyContinue })
 }
 

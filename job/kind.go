@@ -65,6 +65,10 @@ type Definition[S Spec, F any] struct {
 	// to run the job, and does no I/O. The service then neither runs nor reopens the job, but still
 	// ends it after [Service.Cancel]. Optional.
 	CheckCanExecute func(spec S, facts F) error
+	// DescribeHosts returns s.Hosts with the fields that only the kind knows, such as OutOfService.
+	// [Service.Get] calls it before it asks for advice. It has one minute, must change nothing, and
+	// must be cheap enough for polling. Optional.
+	DescribeHosts func(ctx context.Context, s Status, detail Detail, spec S, facts F) []HostStatus
 	// Advise returns the [Status].Advice for [WithSteps]: the generic advice in s, plus the kind's
 	// own. Advise may contact a few hosts, has one minute to do so, and must change nothing.
 	// Programs poll WithSteps while a job is open. Optional.
@@ -121,6 +125,7 @@ type Kind struct {
 	cleanUp         func(context.Context, *Service) error
 	newID           func() string
 	checkCanExecute func(j scheduler.Job) error
+	describeHosts   func(ctx context.Context, s Status, detail Detail) []HostStatus
 	advise          func(ctx context.Context, s Status, detail Detail) []Advice
 	jobsToPause     func(ctx context.Context, jobs *Service, j scheduler.Job) (map[string]string, error)
 	image           func(spec json.RawMessage) string
@@ -154,6 +159,7 @@ func Define[S Spec, F any](d Definition[S, F]) Kind {
 		resolve:         d.callResolve,
 		build:           d.callRollout,
 		checkCanExecute: d.callCheckCanExecute,
+		describeHosts:   d.callDescribeHosts,
 		advise:          d.callAdvise,
 		image:           d.callImage,
 
@@ -192,6 +198,17 @@ func (d Definition[S, F]) callCheckCanExecute(j scheduler.Job) error {
 		return nil
 	}
 	return guard.Call("CheckCanExecute", func() error { return d.CheckCanExecute(spec, facts) })
+}
+
+// callDescribeHosts returns s.Hosts if the job cannot be decoded or the kind panics.
+func (d Definition[S, F]) callDescribeHosts(ctx context.Context, s Status, detail Detail) []HostStatus {
+	if spec, facts, err := decodeJob[S, F](s.recordedJob()); err == nil && d.DescribeHosts != nil {
+		_ = guard.Call("DescribeHosts", func() error {
+			s.Hosts = d.DescribeHosts(ctx, s, detail, spec, facts)
+			return nil
+		})
+	}
+	return s.Hosts
 }
 
 // callAdvise returns the service's own advice if the job cannot be decoded or the kind panics.

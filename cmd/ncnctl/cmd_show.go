@@ -6,6 +6,7 @@ import (
 	"errors"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
@@ -98,7 +99,12 @@ func (a *app) adviseOnView(ctx context.Context, status job.Status, node *ncn.Nod
 		}
 	}
 	if status.Owner != "" && status.Paused == "" {
-		help.Next = slices.Insert(help.Next, 0, a.suggest("show", status.ID, "--watch"))
+		at := 0
+		awaitsOperator := func(h job.HostStatus) bool { return h.FailedSoak != "" || h.State == job.HostHeld }
+		if slices.ContainsFunc(status.Hosts, awaitsOperator) { // watching alone would not end
+			at = len(help.Next)
+		}
+		help.Next = slices.Insert(help.Next, at, a.suggest("show", status.ID, "--watch"))
 	}
 
 	help = help.WithNext(advice.Command{})
@@ -204,6 +210,9 @@ func (a *app) printJob(s job.Status, host string) {
 		}
 		if h.Blocker != "" {
 			out.printf("%s is waiting for %s", h.Name, firstLine(h.Blocker))
+		}
+		if host == "" || h.Name == host {
+			out.printField("Rescue copy of "+h.Name, strings.Join(h.RescueCopies, ", "))
 		}
 		printLosses(out, "", h.Name, advice.Losses(h))
 	}

@@ -52,9 +52,10 @@ func (a *app) printJobResult(s job.Status, reported string) {
 	a.warnOfSkippedActions(spec, jobHostNames(job.Status{Hosts: idle}))
 }
 
-// printRebootedNodes names the nodes that a job with --reboot-if has rebooted.
+// printRebootedNodes names the nodes that a job has rebooted, unless their states already say so.
 func printRebootedNodes(out *console, s job.Status) {
-	if spec, _ := job.SpecOf[ncn.Spec](s); spec.RebootIf != "" {
+	failedAfterReboot := slices.ContainsFunc(listFailedHosts(s), func(h job.HostStatus) bool { return h.Rebooted })
+	if spec, _ := job.SpecOf[ncn.Spec](s); spec.RebootIf != "" || failedAfterReboot {
 		out.printField("Rebooted", cmp.Or(strings.Join(s.RebootedHosts(), ", "), "none"))
 	}
 }
@@ -83,7 +84,7 @@ func (a *app) printMultiNodeResult(s job.Status, reported string) {
 	})
 	hosts := slices.DeleteFunc(mergeEqualDeferrals(s.Hosts, reported), func(h job.HostStatus) bool {
 		isUntouched := h.State == job.HostWaiting && h.Attempts == 0
-		isSimplyDone := h.State == job.HostDone && h.Message == ""
+		isSimplyDone := h.State == job.HostDone && h.Message == "" && h.FailedSoak == ""
 		if isSimplyDone || h.Name == reported { // the row would repeat the progress or the error
 			return isTerminal || a.Quiet || isUneventful
 		}
@@ -147,15 +148,31 @@ func printWhyJobStopped(out *console, s job.Status) {
 	if wait := s.NotableWait(); wait != "" {
 		out.printField("Not starting more nodes", withLimitFlag(wait, s.SuggestedLimit))
 	}
+	for _, h := range s.Hosts {
+		if h.FailedSoak != "" {
+			out.printParagraph("%s failed its soak: %s", h.Name, h.FailedSoak)
+		}
+		if h.OutOfService && s.Canceled != "" { // the report of a failure has the node's state
+			out.printParagraph("%s stays out of service until its checks pass", h.Name)
+		}
+	}
 }
 
 // printHostTable prints a row for each of the hosts. The message of the host named reported is
 // printed further down.
 func printHostTable(out *console, hosts []job.HostStatus, reported string) {
-	rows := [][]string{{"NODE", "STATE", "TRIES", "TIME", "MESSAGE"}}
+	rows := [][]string{{"NODE", "STATE", "TRIES", "TIME", "GROUP", "MESSAGE"}}
 	wasRetried := slices.ContainsFunc(hosts, func(h job.HostStatus) bool { return h.Attempts > 1 })
+	hasGroups := slices.ContainsFunc(hosts, func(h job.HostStatus) bool {
+		return h.Canary || h.Group != hosts[0].Group
+	})
 	for _, h := range hosts {
-		var tries, elapsed string
+		var tries, elapsed, group string
+		if h.Canary {
+			group = joinNonEmpty(", ", h.Group, "canary")
+		} else if hasGroups {
+			group = h.Group
+		}
 		if wasRetried {
 			tries = strconv.Itoa(h.Attempts)
 		}
@@ -166,7 +183,7 @@ func printHostTable(out *console, hosts []job.HostStatus, reported string) {
 		if h.Name == reported && message != "" {
 			message = "see below"
 		}
-		rows = append(rows, []string{h.Name, h.DisplayState, tries, elapsed, message})
+		rows = append(rows, []string{h.Name, h.DisplayState, tries, elapsed, group, message})
 	}
 	out.printTable(rows)
 }

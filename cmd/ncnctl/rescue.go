@@ -1,13 +1,10 @@
 package main
 
 import (
-	"context"
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
-	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -38,29 +35,19 @@ func printFateOfOtherFiles(w *console, spec ncn.Spec, nodes []ncn.NodePreview) {
 
 // printRescueCopies prints the commands that unpack the rescue copies of the rebuilt nodes. After
 // a failure, the screen belongs to the recovery, and the continued job prints them.
-func (a *app) printRescueCopies(ctx context.Context, s job.Status) {
-	spec, err := job.SpecOf[ncn.Spec](s)
-	if err != nil || !spec.Op.Erases() || a.Quiet {
-		return
-	}
-
+func (a *app) printRescueCopies(s job.Status) {
 	var commands []string
 	for _, h := range s.Hosts {
-		if h.State != job.HostDone || !h.Disrupted || len(commands) > maxNodesInFull {
+		if h.State != job.HostDone || a.Quiet {
 			continue
 		}
 		name := h.Name + ncn.RescueSuffix
-		copies, _ := backup.List(ctx, a.site.NCN.Backups, name) // the job's result matters more
-		copies = slices.DeleteFunc(copies, func(c backup.Summary) bool {
-			return c.Time.Before(s.Began.Truncate(time.Second))
-		})
-		slices.Reverse(copies)
-		for i, c := range copies {
+		for i, prefix := range h.RescueCopies {
 			dir := name
 			if i > 0 { // --unpack needs an empty directory
 				dir += "." + strconv.Itoa(i+1)
 			}
-			commands = append(commands, a.formatNcnctlCommand("backups", name, "--from", c.Prefix, "--unpack", dir))
+			commands = append(commands, a.formatNcnctlCommand("backups", name, "--from", prefix, "--unpack", dir))
 		}
 	}
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/internal/restapi"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -30,6 +31,14 @@ func TestPrintedCommandUnpacksTheRescueCopyOfItsJob(t *testing.T) {
 		text, err := os.ReadFile(dir + "/etc/wireguard/wg0.conf")
 		require.NoError(o.t, err)
 		require.Equal(o.t, "key", string(text))
+
+		id := o.listJobs()[1].ID
+		progress := getReply[restapi.JobProgress](o.t, o.newReadOnlyAPI(o.newServer()), "/jobs/"+id)
+		copies := progress.Job.Hosts[0].RescueCopies
+		require.Len(o.t, copies, 1)
+		require.Contains(o.t, command[1], "--from "+copies[0]+" ")
+		shown, _ := o.expect(exitOK, "show "+id)
+		require.Contains(o.t, shown, "Rescue copy of worker1: "+copies[0])
 	})
 }
 

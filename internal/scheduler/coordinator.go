@@ -130,7 +130,7 @@ func (c *coordinator) failAfterExit(ctx context.Context, exit error) {
 
 func (c *coordinator) emitJobEnd(start time.Time, state lifecycle.State, err error) {
 	end := lifecycle.Event{
-		Type: lifecycle.EventJobEnd, State: state, Detail: c.formatSummary(),
+		Type: lifecycle.EventJobEnd, State: state, Detail: c.state.formatSummary(),
 		Duration:  lifecycle.Duration(c.Now().Sub(start)),
 		ErrorKind: lifecycle.KindOf(err),
 	}

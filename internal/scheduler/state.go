@@ -102,6 +102,7 @@ func statusFromRecords(records []journal.Record, requests []journal.Request) (St
 	s.Hosts.replayRecords(records)
 
 	index := s.Hosts.indexByHost()
+	hasSkippedFailure := false
 	for i, req := range requests {
 		isObsolete := expiresAtRetry(req) && i < countRequestsBeforeRetry(records)
 		if isObsolete || s.Hosts.consumeRecordedSkip(req, index) {
@@ -111,8 +112,12 @@ func statusFromRecords(records []journal.Record, requests []journal.Request) (St
 		// The skip is shown at once, although only the next owner records it.
 		if host, ok := findHostToSkip(req, index); ok && s.Hosts.Hosts[host].canSkip() {
 			skip := journal.Record{Outcome: lifecycle.OutcomeSkipped, Message: "skipped " + formatActorAndReason(req)}
+			hasSkippedFailure = hasSkippedFailure || s.Hosts.Hosts[host].Outcome == lifecycle.OutcomeFailed
 			s.Hosts.Hosts[host].markEnded(skip, req.Time)
 		}
+	}
+	if hasSkippedFailure && s.State == lifecycle.StateFailed { // the recorded message counts it as failed
+		s.Message = s.Hosts.formatSummary()
 	}
 	return s, nil
 }
@@ -200,7 +205,7 @@ func (s *State) replayRecords(records []journal.Record) {
 			s.Blocker = BlockReason{Detail: rec.Message, SuggestedLimit: rec.SuggestedLimit}
 		case !ok: // the record is about no host
 		case rec.Type == journal.RecordWait:
-			s.Hosts[i].Blocker = rec.Message
+			s.Hosts[i].applyWait(rec)
 		case rec.Type == journal.RecordIntent:
 			s.Hosts[i].markStarted(rec, rec.Time)
 			s.LastStarted = i + 1

@@ -26,7 +26,7 @@ func IsNode(host string) bool {
 }
 
 func (c *coordinator) recordEnd(ctx context.Context, state lifecycle.State, cause error) {
-	rec := journal.Record{Type: journal.RecordEnd, State: state, Message: c.formatSummary()}
+	rec := journal.Record{Type: journal.RecordEnd, State: state, Message: c.state.formatSummary()}
 	if cause != nil {
 		rec.Kind = lifecycle.KindOf(cause)
 		rec.Message = cause.Error()
@@ -40,12 +40,12 @@ func (c *coordinator) finalError(state lifecycle.State) error {
 	case lifecycle.StateDone:
 		return nil
 	case lifecycle.StateDeferred:
-		return &lifecycle.Error{Kind: lifecycle.Deferred, Err: c.newEndError(c.formatSummary())}
+		return &lifecycle.Error{Kind: lifecycle.Deferred, Err: c.newEndError(c.state.formatSummary())}
 	case lifecycle.StateCanceled:
-		text := fmt.Sprintf("canceled %s; %s", c.state.Canceled, c.formatSummary())
+		text := fmt.Sprintf("canceled %s; %s", c.state.Canceled, c.state.formatSummary())
 		return &lifecycle.Error{Kind: lifecycle.Canceled, Err: c.newEndError(text)}
 	default:
-		text := c.formatSummary()
+		text := c.state.formatSummary()
 		hasOnlyHostFailed := len(c.state.Hosts) == 1 && c.rules.haltReason(&c.state) != ""
 		if c.state.Halted != "" && !hasOnlyHostFailed {
 			text += "; halted: " + c.state.Halted
@@ -91,43 +91,59 @@ func (c *coordinator) firstHostErrorKind() lifecycle.Kind {
 	return lifecycle.Precondition
 }
 
-// listFailures describes the failures, and then the deferrals. Hosts that were deferred for the
-// same reason, such as a closed window, share one entry.
-func (s *State) listFailures() (failures nameList) {
-	deferredFor := map[string]int{}
+// hostMessages collects a message for each of several hosts. Hosts with the same message, such as a
+// closed window, share one entry.
+type hostMessages struct {
+	order []string
+	hosts map[string][]string // by message
+}
+
+func (m *hostMessages) add(host, message string) {
+	if m.hosts == nil {
+		m.hosts = map[string][]string{}
+	}
+	message = strings.TrimPrefix(message, host+": ")
+	if m.hosts[message] == nil {
+		m.order = append(m.order, message)
+	}
+	m.hosts[message] = append(m.hosts[message], host)
+}
+
+func (m *hostMessages) addTo(list *nameList) {
+	for _, message := range m.order {
+		if hosts := m.hosts[message]; len(hosts) > 1 {
+			list.addName(fmt.Sprintf("%s and %d more: %s", hosts[0], len(hosts)-1, message))
+		} else {
+			list.addName(lifecycle.Wrap(errors.New(message), hosts[0]).Error())
+		}
+	}
+}
+
+// listFailures describes the failures, and then the deferrals.
+func (s *State) listFailures() (list nameList) {
+	var failed, deferred hostMessages
 	for i := range s.Hosts {
 		switch h := &s.Hosts[i]; {
 		case h.Outcome == lifecycle.OutcomeFailed:
-			failures.addName(h.describeFailure())
+			failed.add(h.Host, h.Message)
 		case h.isDeferred():
-			deferredFor[h.Message]++
+			deferred.add(h.Host, h.Message)
 		}
 	}
-
-	for i := range s.Hosts {
-		h := &s.Hosts[i]
-		if !h.isDeferred() {
-			continue
-		}
-		if count := deferredFor[h.Message]; count == 1 {
-			failures.addName(h.describeFailure())
-		} else if count > 1 {
-			failures.addName(fmt.Sprintf("%s and %d more: %s", h.Host, count-1, h.Message))
-		}
-		delete(deferredFor, h.Message)
-	}
-	return failures
+	failed.addTo(&list)
+	deferred.addTo(&list)
+	return list
 }
 
 // formatSummary describes the first failures and deferrals, and counts the nodes by outcome.
-func (c *coordinator) formatSummary() string {
+func (s *State) formatSummary() string {
 	const canceled, left lifecycle.Outcome = "canceled", "left" // only in the summary
 	counts := map[lifecycle.Outcome]int{}
-	for i := range c.state.Hosts {
-		h := &c.state.Hosts[i]
+	for i := range s.Hosts {
+		h := &s.Hosts[i]
 		switch {
 		case !IsNode(h.Host):
-		case h.State == lifecycle.StateCanceled && c.state.Canceled != "": // else only its run was canceled
+		case h.State == lifecycle.StateCanceled && s.Canceled != "": // else only its run was canceled
 			counts[canceled]++
 		case h.Idle:
 			counts[lifecycle.OutcomeSkipped]++
@@ -147,19 +163,14 @@ func (c *coordinator) formatSummary() string {
 	}
 	text := "hosts: " + strings.Join(parts, ", ")
 
-	failures := c.state.listFailures()
+	failures := s.listFailures()
 	switch {
 	case failures.count == 0:
 		return text
-	case len(c.state.Hosts) == 1:
+	case len(s.Hosts) == 1:
 		return failures.String()
 	}
 	return failures.String() + "; " + text
-}
-
-// describeFailure returns the host's message, beginning with its name once.
-func (h *HostState) describeFailure() string {
-	return lifecycle.Wrap(errors.New(h.Message), h.Host).Error()
 }
 
 // describeHostsLeftBehind returns the errors of [Rollout.CheckLeftBehind], or "".
@@ -168,7 +179,7 @@ func (c *coordinator) describeHostsLeftBehind(ctx context.Context) string {
 		return ""
 	}
 
-	var hosts nameList
+	var problems hostMessages
 	for i := range c.state.Hosts {
 		h := &c.state.Hosts[i]
 		if h.Attempts == 0 || h.Outcome == lifecycle.OutcomeDone || h.isDeferred() {
@@ -178,8 +189,11 @@ func (c *coordinator) describeHostsLeftBehind(ctx context.Context) string {
 			return c.rollout.CheckLeftBehind(ctx, h.Host, append(slices.Clone(h.EarlierRuns), h.Run))
 		})
 		if err != nil {
-			hosts.addName(h.Host + ": " + err.Error())
+			problems.add(h.Host, err.Error())
 		}
 	}
-	return hosts.String()
+
+	var list nameList
+	problems.addTo(&list)
+	return list.String()
 }

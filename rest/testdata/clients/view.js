@@ -13,7 +13,9 @@ await withPage(ORIGIN, async (page) => {
 
   const hosts = await page.locator('[data-host]').evaluateAll((rows) =>
     rows.map((row) => `${row.dataset.host} ${row.querySelector('.badge').textContent}`));
+  const rows = await page.locator('[data-host]').evaluateAll((all) =>
+    Object.fromEntries(all.map((row) => [row.dataset.host, row.innerText])));
   const state = await page.innerText('h1 .badge');
-  const body = JSON.stringify({ listed, state, hosts, text: await page.innerText('#view') });
+  const body = JSON.stringify({ listed, state, hosts, rows, text: await page.innerText('#view') });
   await fetch(`${ORIGIN}/seen`, { method: 'POST', body });
 });
