@@ -51,8 +51,12 @@ func (b batch) findNodeWithoutTurn(ctx context.Context, nodes []NodePreview) (_ 
 	isScheduled := len(b.spec.Policy.Windows) > 0 || b.spec.Policy.NotBefore.After(time.Now())
 	hasOtherError := slices.ContainsFunc(nodes, func(n NodePreview) bool { return n.Err != nil })
 	i := slices.IndexFunc(nodes, func(n NodePreview) bool { return n.Blocked != nil })
-	if i < 0 || isScheduled || hasOtherError || b.waitsForAbandonedLocks() {
+	if i < 0 || isScheduled || hasOtherError {
 		return NodePreview{}, false
+	}
+	if b.waitsForAbandonedLocks() {
+		isRival := func(lock MaintenanceLock) bool { return b.keepsFromContinuing(ctx, lock.Job, lock.Node) }
+		return nodes[i], slices.ContainsFunc(nodes[i].Blocked.Locks, isRival)
 	}
 
 	// The job waits briefly for such a host, and unlocks it once it is up.

@@ -4,11 +4,13 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/disruption"
+	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 )
 
@@ -127,6 +129,10 @@ func (b batch) takeTurn(ctx context.Context, t *turn, m batchMember, in rollout.
 		}
 	}
 	if verdict.Stuck != nil && b.waitsForAbandonedLocks() {
+		isRival := func(lock disruption.Lock) bool { return b.keepsFromContinuing(ctx, lock.Job, lock.Node) }
+		if slices.ContainsFunc(verdict.Stuck, isRival) {
+			return "", newDisruptionLimitError(verdict)
+		}
 		return newDisruptionLimitError(verdict).Error(), nil
 	}
 	return verdict.Reason, t.trackWait(verdict)
@@ -144,6 +150,21 @@ func (b batch) shouldRetryReservation(t *turn) bool {
 func (b batch) waitsForAbandonedLocks() bool {
 	cyclesSeveralNodes := b.spec.Op == OpPowerCycle && len(b.spec.Hosts) > 1
 	return b.countsDisruptions() || cyclesSeveralNodes
+}
+
+// keepsFromContinuing reports whether job id has failed on node, and cannot be continued while this
+// job is open, because both need the same nodes. This job must therefore not wait for that node.
+func (b batch) keepsFromContinuing(ctx context.Context, id, node string) bool {
+	if id == b.job || b.timer != nil || b.site.Journal == nil {
+		return false
+	}
+	other, err := job.New(b.site.Journal).Get(ctx, id)
+	isShared := func(h job.HostStatus) bool {
+		return h.State != job.HostDone && h.State != job.HostSkipped && slices.Contains(b.spec.Hosts, h.Name)
+	}
+	hasEnded := err == nil && other.State != lifecycle.StateOpen && other.State != lifecycle.StateDone
+	return hasEnded && other.Canceled == "" && findHost(other.Hosts, node).State.IsFailure() &&
+		slices.ContainsFunc(other.Hosts, isShared)
 }
 
 // lowerNeed reports whether a waiting node turns out to need no disruption and lowers t.need if

@@ -26,6 +26,10 @@ func (a *app) addAdviceOnOtherJobs(ctx context.Context, help advice.Text, err er
 		return help
 	}
 	for _, locks := range groupInOrder(limit.Locks, func(l ncn.MaintenanceLock) string { return l.Job }) {
+		if locks[0].State == ncn.LockFailed {
+			help = help.WithNext(advice.Retry(a.formatNcnctlCommand("continue", locks[0].Job), afterFixingCause))
+		}
+
 		// Canceling releases only the locks of nodes that are still intact.
 		holder, ok := a.readOpenJob(ctx, locks[0].Job)
 		if ok && holder.Owner == "" && len(listDisruptedNodes(holder)) == 0 {

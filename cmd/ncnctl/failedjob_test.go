@@ -1,0 +1,97 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/job"
+	"github.com/ncnkit/lifecycle/ncn"
+)
+
+// failPatchRun lets the update of job "first" break the application on host1. Until repair is
+// called, the checks of the given stages fail there.
+func (o operator) failPatchRun(hosts string, stages ...ncn.CheckStage) (repair func()) {
+	isPatched, isBad := map[string]bool{}, true
+	o.site.Actions = []ncn.Action{{
+		Name: "update", Phase: ncn.Drained, Applies: ncn.OnRequest,
+		Do: ncn.Func(func(_ context.Context, task ncn.Task) error {
+			isPatched[task.Node.Name] = true
+			return nil
+		}),
+	}}
+	for _, stage := range stages {
+		o.site.Checks = append(o.site.Checks, ncn.Check{
+			Name: "app-" + string(stage), Before: stage, Applies: ncn.Always, Timeout: 10 * time.Second,
+			Run: func(_ context.Context, task ncn.Task) error {
+				if isBad && isPatched[task.Node.Name] {
+					return errors.New("the application is down")
+				}
+				return nil
+			},
+		})
+	}
+	o.expectConfirmed(exitFailed, "maintain "+hosts+" --action update --id first")
+	return func() { isBad = false }
+}
+
+func TestNewJobForTheHostsOfAFailedJobAdvisesContinuingThatJob(t *testing.T) {
+	tests := map[string]string{
+		"the failed host is deferred": "--all --confirm lab:3",
+		"the failed host is left out": "host2 host3 --confirm lab:2",
+	}
+	for name, selection := range tests {
+		t.Run(name, func(t *testing.T) {
+			onPatchedHosts(t, func(o operator, _ *[]string) {
+				repair := o.failPatchRun("--all", ncn.Disruption, ncn.Return)
+
+				const command = "maintain --action update --id second --timeout 10m "
+				_, _, stderr := o.run(strings.Fields(command + selection)...)
+
+				require.NotContains(o.t, stderr, "--max-unavailable")
+				require.NotContains(o.t, stderr, "has expired", "the job must not wait")
+				next := parseAdvice(stderr).commands()
+				require.Equal(o.t, "continue first", next[0])
+				repair()
+				o.expect(exitOK, next[0])
+			})
+		})
+	}
+}
+
+func TestNewJobIsRefusedIfOnlyTheFailedJobCanFinishItsHost(t *testing.T) {
+	onPatchedHosts(t, func(o operator, _ *[]string) {
+		failure := lifecycle.Unknown.Errorf("the connection was lost")
+		o.site.Actions[0].Do = ncn.Func(func(context.Context, ncn.Task) error { return failure })
+		o.expectConfirmed(exitNeedsAttention, "maintain --all --action patch --id first")
+
+		_, stderr := o.expect(exitRefused, "maintain --all --action patch --id second --timeout 10m --confirm lab:3")
+
+		require.Len(o.t, o.listJobs(), 1)
+		require.Equal(o.t, "continue first", parseAdvice(stderr).commands()[0])
+		failure = nil
+		o.expectConfirmed(exitOK, "continue first")
+	})
+}
+
+func TestJobThatWaitsForTheHostOfAFailedJobAdvisesContinuingThatJob(t *testing.T) {
+	onPatchedHosts(t, func(o operator, _ *[]string) {
+		repair := o.failPatchRun("host1", ncn.Return)
+
+		o.expect(exitFailed, "maintain host2 host3 --action update --id second --timeout 2m --confirm lab:2")
+		stdout, _ := o.expect(exitOK, "show second")
+
+		require.NotContains(o.t, stdout, "--max-unavailable")
+		next := parseAdvice(stdout).commands()
+		require.Equal(o.t, []string{"continue first", "continue second"}, next[:2])
+		repair()
+		o.expect(exitOK, next[0])
+		o.expectConfirmed(exitOK, next[1])
+		require.Equal(o.t, job.HostDone, o.getJob("second").Hosts[1].State)
+	})
+}
