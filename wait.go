@@ -60,7 +60,7 @@ func Wait(
 		select {
 		case <-ticker.C:
 		case <-ctx.Done():
-			took := min(timeout, time.Since(began).Round(time.Millisecond))
+			took := min(timeout, time.Since(began)).Round(time.Millisecond)
 			return waitTimeoutOrCancelError(ctx, caller.Err(), what, lastReason, took)
 		}
 	}

@@ -47,7 +47,7 @@ func (b batch) checkWidth(ctx context.Context) error {
 
 	table, locks, err := b.estimateLockSizes(ctx, locked)
 	if err != nil {
-		return fmt.Errorf("%w; try again, or set --max-concurrent (maxConcurrent) to at most %d", err, fewNodes)
+		return fmt.Errorf("%w; try again, or set Policy.MaxConcurrent to at most %d", err, fewNodes)
 	}
 	for fitting, size := range locks[:min(locked, len(locks))] {
 		table += size
@@ -56,7 +56,7 @@ func (b batch) checkWidth(ctx context.Context) error {
 		switch {
 		case fitting < width && (isTooLarge || isTooBusy):
 			return lifecycle.Invalid.Errorf("the job would run %d nodes at once, whose locks are too much for the "+
-				"cluster's etcd; set --max-concurrent (maxConcurrent) to at most %d", width, max(fitting, 1))
+				"cluster's etcd; set Policy.MaxConcurrent to at most %d", width, max(fitting, 1))
 		case isTooLarge:
 			return lifecycle.Invalid.Errorf("the job would leave %d nodes locked, which overflows the lock table; "+
 				"select at most %d", locked, fitting)

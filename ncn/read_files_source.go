@@ -3,6 +3,7 @@ package ncn
 import (
 	"context"
 	"slices"
+	"strings"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/ncn/internal/files"
@@ -63,6 +64,9 @@ func (s backupSelector) checkChoice(ctx context.Context, choice string, erases b
 			"%s is missing Ceph's files, so the node could not join Ceph; name another backup", choice)
 	case isListed && s.backups.IsRecordOnly(ctx, choice):
 		return lifecycle.Precondition.Errorf("%s has no files; name another backup, or %s", choice, NoFiles)
+	case !isListed && strings.Contains(choice, s.node.Name+RescueSuffix):
+		return lifecycle.NotFound.Errorf("a rescue copy cannot be restored; unpack it with "+
+			"ncnctl backups %s --unpack DIR, and copy back the files that you need", s.node.Name+RescueSuffix)
 	case choice != "" && !isKeyword && !isListed:
 		return lifecycle.NotFound.Errorf("%.200s is not the full name of a complete backup of %s: name another one",
 			choice, s.node.Name)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
+	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/sitefile"
 )
 
@@ -43,6 +44,8 @@ type backupEntry struct {
 	InUse   []string  `json:"inUse,omitempty"`   // directories whose copy may be inconsistent
 	Verdict string    `json:"verdict,omitempty"`
 	Reason  string    `json:"reason,omitempty"`
+
+	isRescueCopy bool
 }
 
 func (e backupEntry) withManifest(m backup.Manifest) backupEntry {
@@ -53,6 +56,9 @@ func (e backupEntry) withManifest(m backup.Manifest) backupEntry {
 // formatStatus returns a text such as "good, default", or "" if there is nothing to say.
 func (e backupEntry) formatStatus() string {
 	words := []string{e.Verdict}
+	if e.isRescueCopy {
+		return joinNonEmpty(", ", e.Verdict, "rescue copy")
+	}
 	if e.Empty {
 		words = append(words, "empty")
 	} else if e.Partial {
@@ -158,6 +164,7 @@ func (c *backupsCmd) listBackups(ctx context.Context, s *sitefile.Site) ([]backu
 			return nil, err
 		}
 		e.Default = b.Prefix == defaultPrefix
+		e.isRescueCopy = strings.HasSuffix(c.Host, ncn.RescueSuffix)
 		entries = append(entries, e)
 	}
 	return entries, nil

@@ -87,6 +87,18 @@ func decodeDecimal(ctx *kong.DecodeContext, target reflect.Value) error {
 	return nil
 }
 
+// decodeDuration reads a duration with the syntax and the error text of a [lifecycle.Duration].
+func decodeDuration(ctx *kong.DecodeContext, target reflect.Value) error {
+	var text string
+	if err := ctx.Scan.PopValueInto("duration", &text); err != nil {
+		return err
+	}
+	var d lifecycle.Duration
+	err := d.UnmarshalJSON([]byte(strconv.Quote(strings.TrimSpace(text))))
+	target.SetInt(int64(d))
+	return err
+}
+
 // decodeLowercase reads a name that has no capitals, such as that of a node in the inventory.
 func decodeLowercase(ctx *kong.DecodeContext, target reflect.Value) error {
 	var name string

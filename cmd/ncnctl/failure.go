@@ -69,7 +69,7 @@ func (a *app) printFailure(ctx context.Context, err error) int {
 // printCause prints the first line of a cause after "Error:", and indents the others.
 func printCause(out *console, cause []string) {
 	const label = "Error:"
-	lines := wrap(label+" "+sanitizeLine(cause[0]), out.width(), 2)
+	lines := wrap(label+" "+sanitizeLine(advice.Reword(cause[0])), out.width(), 2)
 	lines[0] = strings.Replace(lines[0], label, out.paint(text.FgRed, label), 1)
 	out.printLines(lines)
 	for _, detail := range cause[1:] {

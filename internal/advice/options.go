@@ -2,11 +2,12 @@ package advice
 
 import (
 	"cmp"
+	"regexp"
 	"slices"
 	"strings"
 )
 
-// The next three tables translate the settings that the library's errors name; see
+// The tables in this file translate the settings that the library's errors name; see
 // [lifecycle.OptionError].
 
 // siteKeys maps a setting to its key in the site file.
@@ -34,6 +35,75 @@ var siteKeys = map[string]string{
 	"Config.Sudo":                "ssh.sudo",
 	"Config.KeyFile":             "ssh.key",
 	"tls.Config.RootCAs":         "ca",
+	"Config.HTTP":                "ca",
+	"Config.Server.BaseURL":      "installer.netboot.url",
+	"Site.Exec":                  "ssh",
+	"Config.KnownHosts":          "ssh.knownHosts",
+	"Config.CipherSuites":        "bmcs.cipherSuites",
+	"Config.Privilege":           "bmcs.privilege",
+	"Config.Roots":               "bmcs.ca",
+	"Config.Pins":                "bmcs.pins",
+	"Config.Systems":             "bmcs.systems",
+	"Config.Auth":                "bmcs.auth",
+	"Config.Bucket":              "s3.bucket",
+	"Config.Region":              "s3.region",
+	"Config.Endpoint":            "s3.endpoint",
+}
+
+// flagNames maps a setting of a request to its flag. The keys without a dot are JSON keys of the
+// spec. None of them may also be a key of the site file.
+var flagNames = map[string]string{
+	"Policy.MaxConcurrent":      "--max-concurrent",
+	"Policy.MaxUnavailable":     "--max-unavailable",
+	"Policy.MaxPerGroup":        "--max-per-zone",
+	"Policy.Canary":             "--canary",
+	"Policy.Waves.Size":         "--wave",
+	"Policy.Waves.Soak":         "--soak",
+	"Policy.Budget.Total":       "--failure-budget",
+	"Policy.NotBefore":          "--not-before",
+	"Policy.NotAfter":           "--not-after",
+	"Spec.Actions":              "--action or --set",
+	"Spec.Checks":               "--check or --set",
+	"Spec.Configuration":        "--configuration",
+	"Spec.Docs":                 "--docs",
+	"Spec.Drain":                "the --drain-* flags",
+	"Spec.Force":                "--force",
+	"Spec.If":                   "--if",
+	"Spec.Image":                "--image",
+	"Spec.Paths":                "--path",
+	"Spec.RebootIf":             "--reboot-if",
+	"Spec.StorageConfiguration": "--storage-configuration",
+	"Spec.StorageImage":         "--storage-image",
+	"Spec.WorkerImage":          "--worker-image",
+	"NoDrain":                   "--no-drain",
+	"rebootIf":                  "--reboot-if",
+	"storageConfiguration":      "--storage-configuration",
+	"storageImage":              "--storage-image",
+	"workerImage":               "--worker-image",
+}
+
+// word matches a name with its qualifiers. It includes slashes and quotes, so that no part of a
+// path or of a quoted value is taken for a setting.
+var word = regexp.MustCompile(`[\w"/=-]+(\.[\w"/=-]+)*`)
+
+// foreignText matches what precedes the words of a site's action or check, or a command's output.
+var foreignText = regexp.MustCompile(`\b(action|check)[- ]\S+( fails| returned no result)?: |exit status|\n`)
+
+// Reword returns an error's text with flags and site file keys in place of the library's names for
+// them. It leaves the text of actions, checks and commands as it is.
+func Reword(text string) string {
+	first := text
+	if at := foreignText.FindStringIndex(text); at != nil {
+		first = text[:at[0]]
+	}
+	line := word.ReplaceAllStringFunc(first, func(name string) string {
+		return cmp.Or(flagNames[name], siteKeys[name], name)
+	})
+	if line != first { // see [lifecycle.OptionError.Error]
+		line = strings.Replace(line, " is nil; set it", " is missing from the site file", 1)
+		line = strings.Replace(line, " are nil; set them", " are missing from the site file", 1)
+	}
+	return line + text[len(first):]
 }
 
 // optionHints maps each other setting to a hint that names its flag or command.
@@ -45,6 +115,8 @@ var optionHints = map[string]string{
 	"NoDrain":             "to leave the pods on the node, use --no-drain",
 	"Policy.StartFirst":   "to start the new pod first, use --drain-start-first 5m",
 	"Rule.Unmanaged":      "to evict unmanaged or protected pods, use --drain-unmanaged NAMESPACE",
+	"Site.Platform.Tests": "without CSM's tests, name what to validate, as in --check services",
+	"Spec.Actions":        "to name an action, use --action NAME; to only reboot, run ncnctl reboot --if CONDITION",
 	"Spec.Force":          "to force a power command, use --force REASON",
 	"Spec.Image":          "--image sets the image of masters and workers",
 	"Spec.StorageImage":   "--storage-image sets the image of storage nodes",

@@ -14,12 +14,20 @@ func Suggest(name string, defined []string) string {
 	if len(defined) == 0 {
 		return "define it first"
 	}
-	distance := func(other string) int { return Distance(strings.ToLower(name), strings.ToLower(other)) }
-	nearest := slices.MinFunc(defined, func(a, b string) int { return distance(a) - distance(b) })
-	if 2*distance(nearest) <= max(len(name), len(nearest)) {
+	if nearest, ok := Nearest(name, defined); ok {
 		return fmt.Sprintf("did you mean %q?", nearest)
 	}
 	return "choose from " + printable.JoinNames(defined)
+}
+
+// Nearest returns the first of the most similar names, and whether it is similar enough to suggest.
+func Nearest(name string, defined []string) (nearest string, ok bool) {
+	if len(defined) == 0 {
+		return "", false
+	}
+	distance := func(other string) int { return Distance(strings.ToLower(name), strings.ToLower(other)) }
+	nearest = slices.MinFunc(defined, func(a, b string) int { return distance(a) - distance(b) })
+	return nearest, 2*distance(nearest) <= max(len(name), len(nearest))
 }
 
 // Distance returns the Levenshtein distance between a and b.

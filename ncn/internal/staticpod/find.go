@@ -48,7 +48,7 @@ const (
 func (c Class) IsSaved() bool { return c == Own || c == Default }
 
 // KeysRemedy tells the operator how to get files of class Keys into a backup.
-const KeysRemedy = "encrypt the backups, or set Site.AllowUnencryptedKeys (archive.allowUnencryptedKeys)"
+const KeysRemedy = "encrypt the backups, or set archive.allowUnencryptedKeys"
 
 // DescribeLoss explains why a file will be missing on a new installation, and how to avoid that.
 func (c Class) DescribeLoss(name string) (loss, remedy string) {

@@ -62,7 +62,7 @@ func TestJobIsRefusedOnlyIfItWouldRunTooManyNodes(t *testing.T) {
 				return
 			}
 			require.ErrorIs(t, err, lifecycle.Invalid)
-			require.ErrorContains(t, err, "--max-concurrent (maxConcurrent) to at most 80")
+			require.ErrorContains(t, err, "Policy.MaxConcurrent to at most 80")
 		})
 	}
 }
@@ -152,7 +152,7 @@ func TestJobThatWouldOverflowTheLockTableIsRefused(t *testing.T) {
 
 			err := call(t.Context(), f, spec)
 
-			require.ErrorContains(t, err, "--max-concurrent (maxConcurrent) to at most 3")
+			require.ErrorContains(t, err, "Policy.MaxConcurrent to at most 3")
 			require.False(t, f.IsCordoned("worker1"))
 		})
 	}
@@ -221,6 +221,6 @@ func TestWideJobWhileKubernetesIsDown(t *testing.T) {
 		err := submit(t, f, ncn.OpReboot)
 
 		require.ErrorIs(t, err, lifecycle.Unavailable)
-		require.ErrorContains(t, err, "--max-concurrent (maxConcurrent) to at most 20")
+		require.ErrorContains(t, err, "Policy.MaxConcurrent to at most 20")
 	})
 }

@@ -30,10 +30,10 @@ func TestMatchJobComparesTheRequests(t *testing.T) {
 		"a new host":      {change: setHosts("host1 host2 host3"), added: []string{"host3"}},
 		"a host left out": {change: setHosts("host1"), refusal: "host2, which is no longer selected"},
 		"other hosts":     {change: setHosts("host3"), refusal: "other nodes"},
-		"no reboot":       {change: func(s *ncn.Spec) { s.RebootIf = "" }, refusal: "other settings"},
+		"no reboot":       {change: func(s *ncn.Spec) { s.RebootIf = "" }, refusal: "for Spec.RebootIf;"},
 		"other parameters": {
 			change:  func(s *ncn.Spec) { s.Actions = []ncn.Use{{Name: "patch", Params: map[string]any{"v": 2}}} },
-			refusal: "other settings",
+			refusal: "other settings for Spec.Actions;",
 		},
 	}
 	for name, tt := range tests {
