@@ -117,7 +117,7 @@ func restoreNodeMetadata(ctx context.Context, api Nodes, snapshot NodeSnapshot, 
 	})
 }
 
-const reasonOldNodeExists = "the old Node still exists; remove it (kube.RemoveNode) so that the node can register again"
+const reasonOldNodeExists = "the old Node still exists; remove it so that the node can register again"
 
 // findRejoinedNode returns the newly registered Node, or the reason why there is none.
 func findRejoinedNode(ctx context.Context, api Nodes, snapshot NodeSnapshot) (n Node, reason string, err error) {

@@ -70,7 +70,7 @@ func (b batch) checkDownNodesLeaveRoom(ctx context.Context, planned []NodePrevie
 	defer cancel()
 	down, out := b.listDownNodes(ctx)
 	if len(down) < b.limitFor(hostsOf(b.nodes())) {
-		return nil
+		return b.checkUnfinishedNodesLeaveRoom(ctx, out)
 	}
 
 	r := &scheduler.Rollout{Rollout: *b.newRollout()}
@@ -79,6 +79,24 @@ func (b batch) checkDownNodesLeaveRoom(ctx context.Context, planned []NodePrevie
 		return nil
 	}
 	return lifecycle.Precondition.Errorf("%w", b.newNodesDownError(ctx, down, len(out)-len(down)))
+}
+
+// checkUnfinishedNodesLeaveRoom returns a [DisruptionLimitError] if a new job would wait for one of
+// its nodes that only a failed job can finish.
+func (b batch) checkUnfinishedNodesLeaveRoom(ctx context.Context, out []lifecycle.Disruption) error {
+	if !slices.ContainsFunc(out, func(d lifecycle.Disruption) bool { return d.By != "" }) {
+		return nil
+	}
+	table, _ := disruption.Read(ctx, b.site.lockStore()) // the job reports the error
+	r := &scheduler.Rollout{Rollout: *b.newRollout()}
+	for _, lock := range table.Locks {
+		d := b.describeOwnLock(lock)
+		if d.By != "" && b.keepsFromContinuing(ctx, lock.Job, lock.Node) && r.IsBlockedByLimit(out...) {
+			reason := "no node can start, because the limit of unavailable nodes is used up by " + d.String()
+			return newDisruptionLimitError(disruption.Verdict{Reason: reason, Stuck: []disruption.Lock{lock}})
+		}
+	}
+	return nil
 }
 
 func (b batch) limitFor(hosts []string) int {

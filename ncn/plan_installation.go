@@ -105,8 +105,8 @@ func (p *planner) checkInstallerFitsNode() error {
 }
 
 func errTransientNode() error {
-	return lifecycle.Invalid.Errorf("a rebuild removes the Node, and kube.Inventory would forget the node; " +
-		"list the nodes in another inventory, such as lifecycle.StaticInventory")
+	return lifecycle.Invalid.Errorf("a rebuild removes the Node, and the inventory would forget the node; " +
+		"list the nodes yourself, instead of reading them from Kubernetes")
 }
 
 // hasBecomeTransient reports whether the inventory now marks a resumed run's node as Transient. It

@@ -52,6 +52,9 @@ func (c *logsCmd) Run(ctx context.Context, a *app, s *sitefile.Site, jobs *job.S
 	if err != nil {
 		return err
 	}
+	if c.Step != "" && !c.Follow && strings.EqualFold(host, c.Job) {
+		id = c.findJobWithStep(ctx, s.Journal, jobs, id, host)
+	}
 	host = cmp.Or(c.Node, host)
 
 	read := func() (job.Status, []logEntry, error) { return c.readEntries(ctx, s.Journal, jobs, id, host) }
@@ -78,6 +81,18 @@ func (c *logsCmd) Run(ctx context.Context, a *app, s *sitefile.Site, jobs *job.S
 		return nil
 	}
 	return a.printInOutputFormat(map[string]any{"id": id, "steps": entries}, func() { a.printStepAttempts(entries) })
+}
+
+// findJobWithStep returns id, unless only another job has run the step on host. It then returns the
+// newest such job.
+func (c *logsCmd) findJobWithStep(ctx context.Context, j journal.Journal, jobs *job.Service, id, host string) string {
+	recent, _ := jobs.List(ctx, job.Filter{Host: host, Limit: 50}) // reading id reports the error
+	for _, s := range slices.Insert(recent, 0, job.Status{ID: id}) {
+		if _, entries, _ := c.readEntries(ctx, j, jobs, s.ID, host); len(entries) > 0 {
+			return s.ID
+		}
+	}
+	return id
 }
 
 // readEntries returns a job's status, and the attempts on host, or on all hosts if host is empty.

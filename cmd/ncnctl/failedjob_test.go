@@ -10,7 +10,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -42,22 +41,24 @@ func (o operator) failPatchRun(hosts string, stages ...ncn.CheckStage) (repair f
 
 func TestNewJobForTheHostsOfAFailedJobAdvisesContinuingThatJob(t *testing.T) {
 	tests := map[string]string{
-		"the failed host is deferred": "--all --confirm lab:3",
-		"the failed host is left out": "host2 host3 --confirm lab:2",
+		"the failed host is deferred": "--all --reboot-if reboot-required --confirm lab:3",
+		"the failed host is left out": "host2 --max-unavailable 1 --confirm host2",
 	}
 	for name, selection := range tests {
 		t.Run(name, func(t *testing.T) {
 			onPatchedHosts(t, func(o operator, _ *[]string) {
-				repair := o.failPatchRun("--all", ncn.Disruption, ncn.Return)
+				repair := o.failPatchRun("--all", ncn.Return)
+				o.Machine("host1").SetShutdownInhibitor("backup")
 
-				const command = "maintain --action update --id second --timeout 10m "
+				const command = "maintain --action update --id second --timeout 30m "
 				_, _, stderr := o.run(strings.Fields(command + selection)...)
 
-				require.NotContains(o.t, stderr, "--max-unavailable")
+				require.NotContains(o.t, stderr, "--max-unavailable 2")
 				require.NotContains(o.t, stderr, "has expired", "the job must not wait")
-				next := parseAdvice(stderr).commands()
+				next := parseAdvice(stderr).next
 				require.Equal(o.t, "continue first", next[0])
 				repair()
+				o.Machine("host1").SetShutdownInhibitor("")
 				o.expect(exitOK, next[0])
 			})
 		})
@@ -73,25 +74,8 @@ func TestNewJobIsRefusedIfOnlyTheFailedJobCanFinishItsHost(t *testing.T) {
 		_, stderr := o.expect(exitRefused, "maintain --all --action patch --id second --timeout 10m --confirm lab:3")
 
 		require.Len(o.t, o.listJobs(), 1)
-		require.Equal(o.t, "continue first", parseAdvice(stderr).commands()[0])
+		require.Equal(o.t, "continue first", parseAdvice(stderr).next[0])
 		failure = nil
 		o.expectConfirmed(exitOK, "continue first")
-	})
-}
-
-func TestJobThatWaitsForTheHostOfAFailedJobAdvisesContinuingThatJob(t *testing.T) {
-	onPatchedHosts(t, func(o operator, _ *[]string) {
-		repair := o.failPatchRun("host1", ncn.Return)
-
-		o.expect(exitFailed, "maintain host2 host3 --action update --id second --timeout 2m --confirm lab:2")
-		stdout, _ := o.expect(exitOK, "show second")
-
-		require.NotContains(o.t, stdout, "--max-unavailable")
-		next := parseAdvice(stdout).commands()
-		require.Equal(o.t, []string{"continue first", "continue second"}, next[:2])
-		repair()
-		o.expect(exitOK, next[0])
-		o.expectConfirmed(exitOK, next[1])
-		require.Equal(o.t, job.HostDone, o.getJob("second").Hosts[1].State)
 	})
 }

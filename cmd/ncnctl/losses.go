@@ -77,7 +77,10 @@ func (a *app) refusalWithAdvice(p job.Preview) error {
 	}
 
 	e := &commandError{err: p.Err(), nodes: details.Nodes}
-	if errors.As(e.err, new(*ncn.DisruptionLimitError)) && len(details.Advice) > 0 { // the advice is for other nodes
+	if errors.As(e.err, new(*ncn.DisruptionLimitError)) { // the advice is for other nodes
+		if len(details.Advice) == 0 {
+			return e
+		}
 		e.help = a.renderAdvice(job.Status{Advice: details.Advice})
 		if len(e.help.Next) == 0 { // repeating the command alone would be refused again
 			e.help.Next = append(e.help.Next, a.suggest("show", details.Advice[0].Host))

@@ -22,12 +22,11 @@ func TestErrorsUseTheWordsOfTheCommandLine(t *testing.T) {
 		"reboot --all --canary=-1":                   "--canary is negative",
 		"reboot --all --max-concurrent=-1":           "--max-concurrent is negative",
 		"reboot --all --id 2027/01":                  `"2027/01" is not a valid ID`,
-		"step validate host1":                        "--check services",
 		"reboot hots1":                               "did you mean host1?",
 		"reboot host2.example.com":                   "did you mean host2?",
 		"reboot --all --exclude HOST3.example.com":   "did you mean host3?",
 		"reboot web":                                 "did you mean the group web (--group web)?",
-		"reboot printer":                             "no such node: check the name",
+		"reboot printer":                             "the inventory has no such node\n",
 		"reboot --all --not-before 2030-01-02T00:00:00Z --not-after 2030-01-01T00:00:00Z": "--not-after is not " +
 			"later than --not-before",
 	}

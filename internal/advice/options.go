@@ -115,7 +115,6 @@ var optionHints = map[string]string{
 	"NoDrain":             "to leave the pods on the node, use --no-drain",
 	"Policy.StartFirst":   "to start the new pod first, use --drain-start-first 5m",
 	"Rule.Unmanaged":      "to evict unmanaged or protected pods, use --drain-unmanaged NAMESPACE",
-	"Site.Platform.Tests": "without CSM's tests, name what to validate, as in --check services",
 	"Spec.Actions":        "to name an action, use --action NAME; to only reboot, run ncnctl reboot --if CONDITION",
 	"Spec.Force":          "to force a power command, use --force REASON",
 	"Spec.Image":          "--image sets the image of masters and workers",

@@ -10,12 +10,16 @@ import (
 )
 
 // WithStepNames returns a host's error text with a [stepid.Name] in place of each "ID: " label.
+// It names a check only once, and applies [Reword].
 func WithStepNames(text string, steps []journal.StepStatus) string {
 	text = " " + text
 	for _, s := range steps {
-		text = strings.Replace(text, " "+s.ID+": ", " "+stepid.Name(s.ID, s.Summary)+": ", 1)
+		name := stepid.Name(s.ID, s.Summary)
+		if before, after, hasLabel := strings.Cut(text, " "+s.ID+": "); hasLabel {
+			text = before + " " + name + ": " + strings.Replace(after, " waiting for the "+name+":", ":", 1)
+		}
 	}
-	return text[1:]
+	return Reword(text[1:])
 }
 
 // nameStepOf returns the [stepid.Name] of a step of one of the hosts.
