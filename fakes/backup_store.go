@@ -107,7 +107,7 @@ func (s objectStore) Delete(ctx context.Context, key string) error {
 		return err
 	}
 
-	call := Call{Op: opStoreDelete, Host: hostOfBackupKey(key), Writes: true, Detail: stripRandomArchiveSuffix(key)}
+	call := Call{Op: StoreDelete, Host: hostOfBackupKey(key), Writes: true, Detail: stripRandomArchiveSuffix(key)}
 	return s.cluster.runCallUnderLock(ctx, call, func(*Call) error {
 		delete(s.cluster.objects, key)
 		return nil

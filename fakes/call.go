@@ -28,14 +28,14 @@ const (
 	StoreGet      Op = "store.get"
 	StoreList     Op = "store.list"
 
-	PowerSet      Op = "power.set"
-	PowerSetBoot  Op = "power.set-boot"
-	BSSPatch      Op = "bss.patch"
-	BSSPut        Op = "bss.put"
-	StorePut      Op = "store.put"
-	opStoreDelete Op = "store.delete"
-	Exec          Op = "exec" // any command on a node; [Op.Command] selects one
-	SetHostKeys   Op = "hostkeys.set"
+	PowerSet     Op = "power.set"
+	PowerSetBoot Op = "power.set-boot"
+	BSSPatch     Op = "bss.patch"
+	BSSPut       Op = "bss.put"
+	StorePut     Op = "store.put"
+	StoreDelete  Op = "store.delete"
+	Exec         Op = "exec" // any command on a node; [Op.Command] selects one
+	SetHostKeys  Op = "hostkeys.set"
 )
 
 // Call is a call to the cluster, for hooks and records.

@@ -161,7 +161,7 @@ func (m *Machine) checkPermitBeforeWrite(call Call) {
 		m.unpermittedBoot = m.describeUnpermittedBoot(call, params) // reported if the boot does erase
 	case call.Op == InstallerArm:
 		m.checkHasPermit(run, "arms")
-	case call.Op == opInstallerAdmit:
+	case call.Op == InstallerAdmit:
 		m.checkHasPermit(run, "admits the installer of")
 	case !writesBootParams(call), run == "": // needs no permit
 	case isArmedByParams(call.Detail) && !isArmedByParams(params):

@@ -11,9 +11,9 @@ import (
 // Operations on the boot orchestration service. Call.Host is empty, because each operation is for
 // many nodes.
 const (
-	BOSRead     Op = computemodel.OpBOSRead
-	BOSStart    Op = computemodel.OpBOSStart
-	opBOSChange Op = computemodel.OpBOSChange // deletes a session, or disables a component
+	BOSRead   Op = computemodel.OpBOSRead
+	BOSStart  Op = computemodel.OpBOSStart
+	BOSChange Op = computemodel.OpBOSChange // deletes a session, or disables a component
 )
 
 // Operations on Slurm. Call.Host is empty, because each operation is for many nodes.

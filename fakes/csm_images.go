@@ -11,8 +11,8 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// opIMSRead is a request for an image record.
-const opIMSRead Op = "ims.read"
+// IMSRead is a request for an image record.
+const IMSRead Op = "ims.read"
 
 func defaultBootImages() map[string]string {
 	images := map[string]string{}
@@ -63,7 +63,7 @@ func (c *Cluster) isImageUnbootable(url string) bool {
 
 // ImageName returns the name of an image in IMS.
 func (c clusterInternals) ImageName(ctx context.Context, id string) (name string, err error) {
-	err = c.runCallUnderLock(ctx, Call{Op: opIMSRead}, func(*Call) error {
+	err = c.runCallUnderLock(ctx, Call{Op: IMSRead}, func(*Call) error {
 		var ok bool
 		if name, ok = c.bootImages["boot-images/"+id]; !ok {
 			return lifecycle.NotFound.Errorf("there is no image %s", id)

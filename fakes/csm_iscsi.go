@@ -23,8 +23,8 @@ const (
 	lunCount     = 3
 )
 
-// opHSMNodesRead is a read of the compute and application nodes in HSM.
-const opHSMNodesRead Op = "hsm.nodes-read"
+// HSMNodesRead is a read of the compute and application nodes in HSM.
+const HSMNodesRead Op = "hsm.nodes-read"
 
 // EnableISCSIProjection makes workers iSCSI targets. The compute nodes and one application node
 // become their clients. The sources are sbps-marshal, csm-config
@@ -88,7 +88,7 @@ func (c *Cluster) countProjectedImages() int { return lunCount - c.unprojectedIm
 
 // ManagedNodes implements [csm.Hardware].
 func (c clusterInternals) ManagedNodes(ctx context.Context) (nodes []csm.ManagedNode, err error) {
-	err = c.runCallUnderLock(ctx, Call{Op: opHSMNodesRead}, func(*Call) error {
+	err = c.runCallUnderLock(ctx, Call{Op: HSMNodesRead}, func(*Call) error {
 		nodes = c.listManagedNodes()
 		return nil
 	})

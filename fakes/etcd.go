@@ -16,7 +16,7 @@ import (
 
 // Calls to the masters' etcd cluster.
 const (
-	opEtcdRead Op = "etcd.read" // lists the members, or takes a snapshot
+	EtcdRead   Op = "etcd.read" // lists the members, or takes a snapshot
 	EtcdChange Op = "etcd.change"
 )
 
@@ -30,7 +30,7 @@ type etcdClient struct{ cluster *Cluster }
 
 // Members implements [etcd.Cluster].
 func (c etcdClient) Members(ctx context.Context) (members []etcd.Member, err error) {
-	err = c.cluster.runCallUnderLock(ctx, Call{Op: opEtcdRead, Name: "members"}, func(*Call) error {
+	err = c.cluster.runCallUnderLock(ctx, Call{Op: EtcdRead, Name: "members"}, func(*Call) error {
 		members, err = c.cluster.etcd.Members(ctx)
 		return err
 	})
@@ -64,7 +64,7 @@ func (c etcdClient) Remove(ctx context.Context, id uint64) error {
 
 // Snapshot implements [etcd.Cluster].
 func (c etcdClient) Snapshot(ctx context.Context, w io.Writer) error {
-	return c.cluster.runCallUnderLock(ctx, Call{Op: opEtcdRead, Name: "snapshot"}, func(*Call) error {
+	return c.cluster.runCallUnderLock(ctx, Call{Op: EtcdRead, Name: "snapshot"}, func(*Call) error {
 		return c.cluster.etcd.Snapshot(ctx, w)
 	})
 }

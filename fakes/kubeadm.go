@@ -23,10 +23,10 @@ import (
 
 // Calls to the installer of a kubeadm site: [Cluster.Netboot], or the build flag.
 const (
-	InstallerRead     Op = "installer.read" // Call.Name is "check" or "status"
-	InstallerArm      Op = "installer.arm"
-	opInstallerAdmit  Op = "installer.admit"
-	opInstallerDisarm Op = "installer.disarm"
+	InstallerRead   Op = "installer.read" // Call.Name is "check" or "status"
+	InstallerArm    Op = "installer.arm"
+	InstallerAdmit  Op = "installer.admit"
+	InstallerDisarm Op = "installer.disarm"
 )
 
 const (
@@ -185,14 +185,14 @@ func (n netbootClient) Arm(ctx context.Context, order ncn.InstallOrder) error {
 func (n netbootClient) RequiresAdmission() bool { return n.installer.RequiresAdmission() }
 
 func (n netbootClient) Admit(ctx context.Context, order ncn.InstallOrder) error {
-	return n.call(ctx, Call{Op: opInstallerAdmit, Host: order.Node.Name}, func() error {
+	return n.call(ctx, Call{Op: InstallerAdmit, Host: order.Node.Name}, func() error {
 		n.cluster.noteOrder(ctx, order)
 		return n.installer.Admit(ctx, order)
 	})
 }
 
 func (n netbootClient) Disarm(ctx context.Context, node lifecycle.Node) error {
-	call := Call{Op: opInstallerDisarm, Host: node.Name}
+	call := Call{Op: InstallerDisarm, Host: node.Name}
 	return n.call(ctx, call, func() error { return n.installer.Disarm(ctx, node) })
 }
 
@@ -228,7 +228,7 @@ func (c *Cluster) SetBuildFlag(ctx context.Context, node string, image ncn.Image
 
 // ClearBuildFlag undoes [Cluster.SetBuildFlag].
 func (c *Cluster) ClearBuildFlag(ctx context.Context, node string) error {
-	return c.withKubeadmMachine(ctx, Call{Op: opInstallerDisarm, Host: node, Writes: true}, func(m *Machine, _ *Call) {
+	return c.withKubeadmMachine(ctx, Call{Op: InstallerDisarm, Host: node, Writes: true}, func(m *Machine, _ *Call) {
 		m.kubeadm.buildFlag = nil
 	})
 }

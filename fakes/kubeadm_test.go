@@ -76,7 +76,7 @@ func TestChecksOfAKubeadmSiteDetectViolations(t *testing.T) {
 	runOnKubeadmSite(t, "the backup and the permit are gone", func(t *testing.T, cluster *fakes.Cluster) {
 		site := cluster.Site()
 		cluster.OnCall(nil, func(c fakes.Call) error {
-			if c.Op == fakes.Op("installer.admit") {
+			if c.Op == fakes.InstallerAdmit {
 				objects, _ := cluster.Backups().List(t.Context(), "ncn-")
 				for _, o := range objects {
 					require.NoError(t, cluster.Backups().Delete(t.Context(), o.Key))
