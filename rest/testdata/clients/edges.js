@@ -1,18 +1,12 @@
 // Follows the stages of TestPageNavigationAndOutagesInChromium.
 import assert from 'node:assert/strict';
-import { withPage } from './browser.js';
+import { actionsOn, withPage } from './browser.js';
 
-const { ORIGIN, BASE_PATH, SCREENSHOTS, HTML } = process.env;
+const { ORIGIN, BASE_PATH, HTML } = process.env;
 const post = (path) => fetch(`${ORIGIN}/${path}`, { method: 'POST' });
 
 await withPage(ORIGIN, async (page) => {
-  const see = (selector, hasText, timeout) => page.locator(selector, { hasText }).first().waitFor({ timeout });
-  const shoot = (name) => SCREENSHOTS && page.screenshot({ path: `${SCREENSHOTS}/${name}.png` });
-  const enter = async (field, text) => {
-    await page.fill(field, text);
-    await page.press(field, 'Enter');
-  };
-  const focusedText = () => page.evaluate(() => document.activeElement.textContent);
+  const { see, shoot, enter, focusedText } = actionsOn(page);
   page.setDefaultTimeout(60_000);
   const SOON = 25_000; // generous for a busy machine, but shorter than the page's long intervals and timeouts
 
@@ -67,7 +61,8 @@ await withPage(ORIGIN, async (page) => {
   await see('.jobs .badge', 'failed');
   const id = await page.innerText('.jobs a');
   await enter('#name', HTML);
-  await see('#problem', 'there is no job');
+  await see('.search', HTML);
+  await see('#view', 'No job matches');
   await enter('#name', id.split('-')[1]);
   await see('h1 small', id);
 

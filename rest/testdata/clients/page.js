@@ -1,14 +1,13 @@
 // Follows the stages of TestPageInChromium. Between two stages, the server's clock stands still.
 import assert from 'node:assert/strict';
-import { withPage } from './browser.js';
+import { actionsOn, withPage } from './browser.js';
 
-const { ORIGIN, BASE_PATH, SCREENSHOTS, HTML } = process.env;
-const play = (stage) => fetch(`${ORIGIN}/stage/${stage}`, { method: 'POST' });
+const { ORIGIN, BASE_PATH, HTML } = process.env;
 
 await withPage(ORIGIN, async (page) => {
-  const see = (selector, hasText) => page.locator(selector, { hasText }).first().waitFor();
+  const { play, see, shoot: shootView } = actionsOn(page);
   const row = (host) => `[data-host="${host}"]`;
-  const shoot = (name) => SCREENSHOTS && page.screenshot({ path: `${SCREENSHOTS}/${name}.png`, fullPage: true });
+  const shoot = (name) => shootView(name, { fullPage: true });
   const checkLayout = async (name) => {
     const original = page.viewportSize();
     for (const width of [1280, 390]) {
