@@ -59,7 +59,10 @@ func TestPageFindsJobsAndNodesInChromium(t *testing.T) {
 	work.AddChromium(t)
 
 	runAgainstBubble(t, work, "search.js", func(t *testing.T) (embeddedServer, stages) {
-		c := newPageCluster(t, fakes.Layout{Standalone: 100}, nil)
+		fail := ncn.Func(func(context.Context, ncn.Task) error { return lifecycle.Denied.Errorf("bad checksum") })
+		c := newPageCluster(t, fakes.Layout{Standalone: 100}, func(site *ncn.Site) {
+			site.Actions = []ncn.Action{{Name: "flash", Phase: ncn.Drained, Applies: ncn.OnRequest, Do: fail}}
+		})
 		reboot := func(hosts ...string) ncn.Spec { return ncn.Spec{Op: ncn.OpReboot, Hosts: hosts} }
 		startAndCancel := func(id string, spec ncn.Spec) {
 			spec.Policy.NotBefore = time.Now().Add(24 * time.Hour)
@@ -82,8 +85,8 @@ func TestPageFindsJobsAndNodesInChromium(t *testing.T) {
 			"another job on host80": func() { c.finish("newer", reboot("host80")) },
 			"long names": func() {
 				c.Jobs = c.Jobs.With(lifecycle.WithActor(strings.Repeat("u", 200)))
-				c.cluster.Fail(fakes.Exec.Command("ncn.reboot").On("host3"), lifecycle.Denied)
-				c.finish(strings.Repeat("w", 60), reboot("host3"))
+				c.finish(strings.Repeat("w", 60), // fails, so that it is in the lock table
+					ncn.Spec{Op: ncn.OpMaintain, Hosts: []string{"host3"}, Actions: []ncn.Use{{Name: "flash"}}})
 			},
 		}
 	})
