@@ -16,7 +16,7 @@ export function jobNotices({ job, notableWait, hints = [], losses = {}, next = [
       `the last owner was ${job.lastOwner ?? 'not recorded'}`),
     job.state === 'open' && notice('warn', 'Paused', job.paused),
     notice('warn', 'Not starting more nodes', notableWait),
-    job.takingTurns && el('p.faint', `The next node is waiting for its turn: ${job.waitReason}`),
+    job.takingTurns && el('p.faint', `Taking turns: ${job.waitReason}`),
     notice('warn', 'Suggested limit', job.suggestedLimit && `${job.suggestedLimit} unavailable nodes`),
     notice('warn', 'Canceled', job.canceled),
     job.state !== 'done' && notice(job.state === 'deferred' ? 'warn' : 'bad', 'Result', describeResult(job)),

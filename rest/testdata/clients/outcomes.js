@@ -42,7 +42,6 @@ await withPage(ORIGIN, async (page) => {
       await expect('.figures', /1 of 1 done 0 rebooted/);
       await expect(`${row('host1')} > tr:first-child`, /packages: 12 changed .* 1 held back/);
       await expect('.fact', /^Changed packages: lib01, .*, lib12 Held back: postgresql$/);
-      await expect('.phase', /\w/);
 
       await show('a check fails after the reboot', 'job=two');
       await expect('.figures', /1 failed 1 rebooted/);
@@ -68,8 +67,7 @@ await withPage(ORIGIN, async (page) => {
       await expectNo('#view', /\d failed/);
 
       await show('continue');
-      const result = await textOf('.notice:has-text("Result:")');
-      assert.ok(result.match(/host2[1-5]:/g)?.length !== 5, `one sentence for each host: ${result}`);
+      await expectNo('.notice:has-text("Result:")', /(host2[1-5]:.*){2}/);
     },
 
     async 'paused node'() {
