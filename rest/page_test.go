@@ -114,7 +114,9 @@ func TestPageShowsEachOutcome(t *testing.T) {
 
 func setUpFailedSoak(t *testing.T) (embeddedServer, stages) {
 	groups := map[string]string{"host1": "web", "host2": "web", "host3": "web"}
-	c := newPageCluster(t, fakes.Layout{Standalone: 3, Groups: groups}, nil)
+	c := newPageCluster(t, fakes.Layout{Standalone: 3, Groups: groups}, func(site *ncn.Site) {
+		site.Groups = map[string]ncn.Group{"web": {OneAtATime: true}}
+	})
 	policy := rollout.Policy{Canary: 1, Waves: rollout.Waves{Soak: lifecycle.Duration(30 * time.Minute)}}
 
 	return c.embeddedServer, stages{
@@ -227,8 +229,8 @@ func setUpRescueCopy(t *testing.T) (embeddedServer, stages) {
 	c := pageCluster{embeddedServer: srv, t: t}
 
 	return srv, stages{"rebuild": func() {
-		file := fakes.File{Data: []byte("notes"), Mode: 0o600}
-		require.NoError(t, c.cluster.Machine("worker1").PutFile("/root/notes.txt", file))
+		file := fakes.File{Data: []byte("key"), Mode: 0o600}
+		require.NoError(t, c.cluster.Machine("worker1").PutFile("/etc/wireguard/wg0.conf", file))
 		c.finish("one", ncn.Spec{Op: ncn.OpRebuild, Role: ncn.Worker, Hosts: []string{"worker1"}})
 	}}
 }
