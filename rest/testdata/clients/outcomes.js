@@ -42,6 +42,7 @@ await withPage(ORIGIN, async (page) => {
       await expect('.figures', /1 of 1 done 0 rebooted/);
       await expect(`${row('host1')} > tr:first-child`, /packages: 12 changed .* 1 held back/);
       await expect('.fact', /^Changed packages: lib01, .*, lib12 Held back: postgresql$/);
+      await expect('.steps tr:first-child.phase', /\w/);
 
       await show('a check fails after the reboot', 'job=two');
       await expect('.figures', /1 failed 1 rebooted/);
