@@ -152,10 +152,7 @@ func (s *boundSite) checkRunnerFitsPatch(ctx context.Context, host string) error
 		return nil
 	}
 
-	out, err := s.host(host).Exec(ctx, lifecycle.Command{
-		Name: "ncn.selinux", ReadOnly: true,
-		Script: "if [ -e /sys/fs/selinux/enforce ]; then cat /sys/fs/selinux/enforce; else echo 0; fi",
-	})
+	out, err := s.host(host).Exec(ctx, lifecycle.Command{Name: "ncn.selinux", Script: script.SELinux, ReadOnly: true})
 	if err != nil {
 		return err
 	}

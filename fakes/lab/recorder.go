@@ -104,7 +104,7 @@ func (r *eventRecorder) recordToleranceChange() {
 			Masters: min(r.least.Masters, now.Masters),
 			Storage: min(r.least.Storage, now.Storage),
 		}
-		r.writeEvent(wireEvent{Source: Cluster, What: Tolerates, Cluster: &now})
+		r.writeEvent(wireEvent{Source: sourceCluster, What: tolerates, Cluster: &now})
 	}
 }
 
