@@ -55,7 +55,7 @@ func (c *initCmd) writeAnsibleSite(ctx context.Context, a *app, file string) (no
 		return nil, err
 	}
 	a.stderr.printf("Using %d of Ansible's hosts, out of %d. Groups: %s", len(nodes), len(all.Hosts),
-		cmp.Or(printable.JoinNames(all.GroupNames()), "none"))
+		cmp.Or(printable.JoinNames(all.GroupNames(nodes)), "none"))
 	return nodes, nil
 }
 

@@ -15,7 +15,8 @@ func TestInitAnsiblePrintsThePatchCommand(t *testing.T) {
 	rig.FakeAnsible(t, `echo '{
 		"_meta": {"hostvars": {"web1": {"ansible_become_password": "Tr0ub4dor"}, "web2": {"ansible_password": "x"},
 			"guess": {"ansible_user": "{{ who }}"}, "dc": {"ansible_connection": "winrm"}}},
-		"all": {"children": ["web"]}, "web": {"hosts": ["web1", "web2", "web3", "guess", "dc"]}}'`)
+		"all": {"children": ["web", "ad"]}, "ad": {"hosts": ["dc"]},
+		"web": {"hosts": ["web1", "web2", "web3", "guess", "dc"]}}'`)
 	dir, err := os.Getwd()
 	require.NoError(t, err)
 
@@ -24,6 +25,7 @@ func TestInitAnsiblePrintsThePatchCommand(t *testing.T) {
 	require.Equal(t, exitOK, code, output)
 	for _, want := range []string{
 		"leaving out dc, because ansible_connection is winrm", "leaving out guess, because ansible_user is a template",
+		"Groups: web", // ad has no node
 		"3 hosts one at a time takes roughly 9m", "--max-concurrent", "become password is not used",
 		"SSH password is not used", "maintain --all --action patch --reboot-if reboot-required -K",
 	} {

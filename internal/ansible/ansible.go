@@ -105,10 +105,16 @@ func (i Inventory) addGroup(list listing, group string) (members []string) {
 	return i.Groups[group]
 }
 
-// GroupNames returns the sorted names of the user's groups that have hosts.
-func (i Inventory) GroupNames() []string {
+// GroupNames returns the sorted names of the groups that contain one of the hosts, without the two
+// that Ansible defines itself.
+func (i Inventory) GroupNames(hosts []Host) []string {
+	isListed := map[string]bool{}
+	for _, h := range hosts {
+		isListed[h.Alias] = true
+	}
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(i.Groups)), func(name string) bool {
-		return len(i.Groups[name]) == 0 || name == "all" || name == "ungrouped"
+		hasHost := slices.ContainsFunc(i.Groups[name], func(alias string) bool { return isListed[alias] })
+		return !hasHost || name == "all" || name == "ungrouped"
 	})
 }
 

@@ -69,7 +69,7 @@ dc ansible_connection=winrm
 	all, err := p.Read(t.Context())
 
 	require.NoError(t, err)
-	require.Equal(t, []string{"db", "front", "odd", "web"}, all.GroupNames())
+	require.Equal(t, []string{"db", "front", "odd", "web"}, all.GroupNames(all.Hosts))
 	require.Equal(t, []string{"web1"}, all.Groups["web"])
 	require.Equal(t, []ansible.Host{
 		{
