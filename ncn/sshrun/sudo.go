@@ -23,6 +23,9 @@ const (
 	announceRoot = `sh -c 'printf "[lifecycle%%root]" >&2; exec "$@"' sh `
 )
 
+// statusNotFound is the exit status of a POSIX shell that cannot find a command.
+const statusNotFound = 127
+
 // describeSudo runs without privileges. The limit on the uptime is for a boot that never finishes.
 const describeSudo = `case $(sudo --version 2>&1) in *sudo-rs*) echo sudo-rs ;; esac
 if [ "$(cut -d. -f1 /proc/uptime)" -lt 120 ]; then systemctl is-system-running; fi 2>/dev/null

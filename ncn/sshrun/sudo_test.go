@@ -29,6 +29,7 @@ import (
 type sudoHost struct {
 	password            string // empty for NOPASSWD
 	isSudoRS, isBooting bool
+	isMissing           bool
 	hang                time.Duration // after it has read a password
 }
 
@@ -93,6 +94,10 @@ func (f *sudoFleet) logIn(i int, ch ssh.Channel, commandLine string) (status int
 	f.locked(func() { host = f.hosts[i] })
 	in := bufio.NewReader(ch)
 	usesSudo := strings.HasPrefix(commandLine, "sudo ")
+	if usesSudo && host.isMissing {
+		fmt.Fprintln(ch.Stderr(), "sh: 1: sudo: not found")
+		return 127
+	}
 	if usesSudo && !f.authenticate(host, strings.HasPrefix(commandLine, "sudo -n"), in, ch.Stderr()) {
 		return 1
 	}
@@ -287,6 +292,19 @@ func TestRefusalOfSudoWithoutAPassword(t *testing.T) {
 				require.NoError(t, f.run(ctx, 0), "it has accepted sudo -n")
 				require.Equal(t, isSudoRS, f.run(ctx, 2) != nil)
 				require.NoError(t, f.run(jobscope.WithExecution(t.Context()), 2))
+			})
+		})
+	}
+}
+
+func TestMissingSudoIsNotBlamedOnThePassword(t *testing.T) {
+	for name, given := range map[string]string{"without a password": "", "with a password": "right"} {
+		t.Run(name, func(t *testing.T) {
+			onSudoFleet(t, sudoHost{isMissing: true}, given, func(t *testing.T, f *sudoFleet) {
+				err := f.run(t.Context(), 0)
+
+				require.ErrorContains(t, err, "install it, or log in as root")
+				require.NotErrorAs(t, err, new(*lifecycle.OptionError))
 			})
 		})
 	}
