@@ -75,8 +75,12 @@ func (b batch) checkDownNodesLeaveRoom(ctx context.Context, planned []NodePrevie
 
 	r := &scheduler.Rollout{Rollout: *b.newRollout()}
 	r.Deferred = b.listUnrepairable(ctx, down, planned)
-	if !r.IsBlockedByLimit(out...) || b.overlapsOpenJob(ctx) || b.isAnyHostBack(ctx, down) {
+	pool := b.newPoolProber()
+	if !r.IsBlockedByLimit(out...) || b.overlapsOpenJob(ctx) || pool.isAnyHostBack(ctx, down) {
 		return nil
+	}
+	if pool.sudoErr != nil { // The host is up, so the advice is to give the password, not to exclude it.
+		return pool.sudoErr
 	}
 	return lifecycle.Precondition.Errorf("%w", b.newNodesDownError(ctx, down, len(out)-len(down)))
 }
@@ -166,14 +170,13 @@ func (b batch) listUnrepairable(
 }
 
 // isAnyHostBack probes the standalone hosts that were down again, because one login can be lost.
-func (b batch) isAnyHostBack(ctx context.Context, down []lifecycle.Disruption) bool {
+func (p *poolProber) isAnyHostBack(ctx context.Context, down []lifecycle.Disruption) bool {
 	var hosts []string
 	for _, d := range down {
 		hosts = append(hosts, d.Host)
 	}
-	pool := b.newPoolProber()
-	_, err := pool.listUnreachableAmong(ctx, hosts)
-	return err != nil || slices.ContainsFunc(hosts, func(host string) bool { return pool.isReachable[host] })
+	_, err := p.listUnreachableAmong(ctx, hosts)
+	return err != nil || slices.ContainsFunc(hosts, func(host string) bool { return p.isReachable[host] })
 }
 
 // overlapsOpenJob reports whether the request would join an open job, or conflict with one.

@@ -13,6 +13,28 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
+func TestHostThatNeedsASudoPasswordIsNotCalledDown(t *testing.T) {
+	rig.Subtest(t, "among hosts that need none", sshOnly(3), func(t *testing.T, f *rig.Fixture) {
+		hosts := listHosts(3)
+		refuse := func(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
+			if node.Name == hosts[1] {
+				err := lifecycle.Unauthenticated.Errorf("sudo did not run the command without a password")
+				return lifecycle.Result{}, lifecycle.WrapOption(err, "Config.SudoPassword")
+			}
+			return f.Exec().Run(ctx, node, cmd)
+		}
+		f.Site.Exec = rig.ExecFunc(refuse)
+
+		err := f.Run(ncn.OpReboot, hosts...)
+
+		var option *lifecycle.OptionError
+		require.ErrorAs(t, err, &option)
+		require.Equal(t, []string{"Config.SudoPassword"}, option.Options)
+		require.NotErrorAs(t, err, new(*ncn.NodesDownError))
+		require.Empty(t, listRebooted(f))
+	})
+}
+
 func TestRefusedSudoEndsAJobWithoutWaiting(t *testing.T) {
 	tests := map[string]int{"from the start": 0, "after the first reboot": 1}
 
