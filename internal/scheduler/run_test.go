@@ -391,6 +391,21 @@ func TestRolloutWavesAndHealth(t *testing.T) {
 	})
 }
 
+func TestSlowHealthChecksAreNotReportedAsAFailure(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		fleet := newTestFleet()
+		r := fleet.newRollout(rollout.Policy{Canary: 1}, hostNames(2))
+		r.Health = func(context.Context) error {
+			time.Sleep(10 * time.Minute)
+			return nil
+		}
+
+		require.NoError(t, fleet.startRollout(t, r, engine.WithJournal(journal.NewMemory()))())
+
+		fleet.requireEvent(t, "not starting more nodes: wave 2 of 2 is waiting for the health checks")
+	})
+}
+
 func TestRolloutHealthDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fleet := newTestFleet()
