@@ -46,21 +46,13 @@ func (p IntOrPercent) MarshalText() ([]byte, error) { return []byte(p.String()),
 
 // UnmarshalText parses "3", "25%", "3,25%" or "". Any other text is [lifecycle.Invalid].
 func (p *IntOrPercent) UnmarshalText(text []byte) error {
-	got, err := parseIntOrPercent(string(text))
-	if err != nil {
-		return err
-	}
-	*p = got
-	return nil
-}
-
-func parseIntOrPercent(text string) (IntOrPercent, error) {
 	var amount IntOrPercent
-	if text == "" {
-		return amount, nil
+	if len(text) == 0 {
+		*p = amount
+		return nil
 	}
 
-	for part := range strings.SplitSeq(text, ",") {
+	for part := range strings.SplitSeq(string(text), ",") {
 		field := &amount.Count
 		number, isShare := strings.CutSuffix(strings.TrimSpace(part), "%")
 		if isShare {
@@ -70,12 +62,15 @@ func parseIntOrPercent(text string) (IntOrPercent, error) {
 		n, err := strconv.ParseUint(number, 10, 31)
 		isValid := err == nil && *field == 0 // each kind of number may occur only once
 		if !isValid {
-			return IntOrPercent{}, lifecycle.Invalid.Errorf("%q is not a number of nodes: use 3, 25%% or 3,25%%",
-				text)
+			return lifecycle.Invalid.Errorf("%q is not a number of nodes: use 3, 25%% or 3,25%%", text)
 		}
 		*field = int(n)
 	}
-	return amount, amount.validate("the amount")
+	if err := amount.validate("the amount"); err != nil {
+		return err
+	}
+	*p = amount
+	return nil
 }
 
 func (p IntOrPercent) validate(what string) error {
