@@ -198,7 +198,8 @@ func TestCreateRefuses(t *testing.T) {
 	}{
 		"nothing to back up": {
 			write: newWriteFunc(buildTar(t, dirEntry("root/")), "etc/a", "etc/b"), kind: lifecycle.Precondition,
-			text: "nothing was backed up: the archive contains no file: check the paths, or use backup.AllowEmpty; " +
+			text: "nothing was backed up: the archive contains no file: check the paths (in Go, see " +
+				"backup.AllowEmpty); " +
 				"missing: etc/a, etc/b",
 		},
 		"a required path is absent": {

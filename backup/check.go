@@ -25,7 +25,7 @@ const (
 	indexOverhead     = 64      // approximate bytes of memory per indexed name, in addition to the name
 )
 
-const limitRemedy = "back up fewer files, or raise the limit with backup.WithLimits"
+const limitRemedy = "back up fewer files (in Go, see backup.WithLimits)"
 
 // CheckHeaders predicts whether the archive checks of [Create] would accept a tar with these
 // headers, so that a caller can find a problem without reading any content. It does not apply

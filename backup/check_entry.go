@@ -135,7 +135,7 @@ func (v *tarValidator) validateAndCleanPath(name string) (string, error) {
 		case len(part) > maxNameLen:
 			return "", preconditionErrorf("%.100q holds a name longer than %d bytes", name, maxNameLen)
 		case depth > v.limits.MaxDepth:
-			return "", preconditionErrorf("%.100q is more than %d directories deep; backup.WithLimits allows more",
+			return "", preconditionErrorf("%.100q is more than %d directories deep (in Go, see backup.WithLimits)",
 				name, v.limits.MaxDepth)
 		}
 	}

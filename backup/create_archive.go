@@ -123,7 +123,7 @@ func (c creator) packTar(ctx context.Context, plain io.Reader, v *tarValidator, 
 const compressionWindow = 2 << 20
 
 var errNoFiles = errors.New(
-	"nothing was backed up: the archive contains no file: check the paths, or use backup.AllowEmpty")
+	"nothing was backed up: the archive contains no file: check the paths (in Go, see backup.AllowEmpty)")
 
 // validateAndCompress checks a plain tar while compressing it into out. If it refuses the tar, it
 // returns before the archive is complete, so that a refused archive is never stored.

@@ -131,7 +131,7 @@ func (d *Dir) checkServable(root *os.Root, name string, info fs.FileInfo) error 
 
 	if links > 1 {
 		return lifecycle.NotFound.Errorf("%s has %w, and its other hard links may be outside the directory: "+
-			"copy the file, or set bootsrv.Dir.HardLinks", name, syscall.EMLINK)
+			"copy the file (in Go, see bootsrv.Dir.HardLinks)", name, syscall.EMLINK)
 	}
 	return nil
 }

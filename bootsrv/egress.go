@@ -55,12 +55,13 @@ func (e Egress) checkHostInAllowlist(host string) error {
 		switch {
 		case !ok:
 			return lifecycle.Invalid.Errorf(
-				"Egress.Hosts has %.100q: expected a host, an address, or .example.com", entry)
+				"the allowed sources (in Go, Egress.Hosts) have %.100q: use a host, an address, or .example.com", entry)
 		case !isWildcard && name == allowed, isWildcard && strings.HasSuffix(name, "."+allowed):
 			return nil
 		}
 	}
-	return lifecycle.Denied.Errorf("the host %.100q is not allowed: add it to Egress.Hosts if it is trusted", host)
+	return lifecycle.Denied.Errorf(
+		"the host %.100q is not allowed: add it to the sources (in Go, Egress.Hosts) if it is trusted", host)
 }
 
 // canonicalHost returns a host in the form used for comparisons. Unusual forms of addresses
@@ -156,8 +157,8 @@ func (e Egress) checkAddrAllowed(to netip.Addr) error {
 	if isPublic || slices.ContainsFunc(e.Private, contains) {
 		return nil
 	}
-	return lifecycle.Denied.Errorf("%s is not an address of the public internet: add its prefix to Egress.Private "+
-		"to allow connections", to)
+	return lifecycle.Denied.Errorf("%s is not an address of the public internet: to allow connections, "+
+		"add its prefix to the private networks (in Go, Egress.Private)", to)
 }
 
 // Transport returns an HTTP transport that connects only to allowed hosts. The transport keeps no

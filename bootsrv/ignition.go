@@ -98,7 +98,7 @@ func (s *Server) loadLocalIgnitionFile(ctx context.Context, name string) (*cache
 	}
 	if f == nil {
 		return nil, lifecycle.Precondition.Errorf(
-			"the Ignition config %s exceeds %d bytes: reduce its size or raise Limits.RenderBytes", name, maxBytes)
+			"the Ignition config %s exceeds %d bytes: reduce its size (in Go, see Limits.RenderBytes)", name, maxBytes)
 	}
 	return f, nil
 }

@@ -84,7 +84,7 @@ func (c *localFileCopier) copyFile(ctx context.Context, name string, entry fs.Di
 	}
 	defer f.Body.Close()
 	if c.bytesLeft -= f.Size; c.bytesLeft < 0 {
-		return errors.New("the local files are too large: reduce their size or raise Limits.RenderBytes")
+		return errors.New("the local files are too large: reduce their size (in Go, see Limits.RenderBytes)")
 	}
 
 	data := make([]byte, f.Size)

@@ -194,7 +194,7 @@ func (c *remoteConfigCache) fetchAndValidate(
 		err = lifecycle.Precondition.Errorf("the file is empty")
 	case int64(len(data)) > maxBytes:
 		err = lifecycle.Precondition.Errorf(
-			"the file exceeds %d bytes: reduce its size or raise Limits.RenderBytes", maxBytes)
+			"the file exceeds %d bytes: reduce its size (in Go, see Limits.RenderBytes)", maxBytes)
 	case configURL.pin != "" && digest != configURL.pin:
 		err = lifecycle.Precondition.Errorf("its SHA-256 is %s, which differs from the digest in the URL: "+
 			"find out who changed the file, then correct the file or the URL", digest)

@@ -167,7 +167,7 @@ func (s *Server) runIgnitionCompiler(compiler Compiler, name string, body *cache
 		return nil, lifecycle.Precondition.Errorf("%s: %w", name, err)
 	case int64(len(data)) > s.cfg.Limits.RenderBytes:
 		return nil, lifecycle.Precondition.Errorf(
-			"the output of %s exceeds %d bytes: reduce its size or raise Limits.RenderBytes",
+			"the output of %s exceeds %d bytes: reduce its size (in Go, see Limits.RenderBytes)",
 			name, s.cfg.Limits.RenderBytes)
 	case !bytes.Equal(data, body.data):
 		return newCachedBody(data), nil // a translation, which must be made again each time

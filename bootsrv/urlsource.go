@@ -127,7 +127,8 @@ func (s *URLSource) parseAllowedURL(rawURL string) (*url.URL, error) {
 	case u.Fragment != "":
 		return bad("has a fragment: check the digest in the caller, and remove the fragment")
 	case u.Scheme == "http" && !s.cfg.AllowHTTP:
-		return bad("is http://, which anybody on the way can read and change: use https://, or set URLConfig.AllowHTTP")
+		return bad("is http://, which anybody on the way can read and change: use https://" +
+			" (in Go, see URLConfig.AllowHTTP)")
 	case u.Scheme != "https" && u.Scheme != "http":
 		return bad("is not https://")
 	}

@@ -52,8 +52,8 @@ func (pr *partReader) nextPart(ctx context.Context) (part, error) {
 
 	needsTooManyParts := pr.partCount == maxParts && !isLast
 	if pr.total > pr.store.cfg.MaxObjectSize || needsTooManyParts {
-		return part{}, lifecycle.Precondition.Errorf("nothing was stored: the object is larger than %d bytes; raise "+
-			"Config.PartSize or Config.MaxObjectSize", pr.store.cfg.MaxObjectSize)
+		return part{}, lifecycle.Precondition.Errorf("nothing was stored: the object is larger than %d bytes"+
+			" (in Go, raise Config.PartSize or Config.MaxObjectSize)", pr.store.cfg.MaxObjectSize)
 	}
 	return part{number: pr.partCount, data: data, last: isLast}, nil
 }

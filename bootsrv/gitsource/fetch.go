@@ -198,7 +198,7 @@ func (r *limitedReader) Read(p []byte) (int, error) {
 	r.left -= int64(n)
 	if r.left < 0 {
 		r.limitErr = lifecycle.Unavailable.Errorf(
-			"%s is too large: use a smaller repository, or raise Config.MaxPackBytes", r.what)
+			"%s is too large: use a smaller repository (in Go, see Config.MaxPackBytes)", r.what)
 		return 0, r.limitErr
 	}
 	return n, err

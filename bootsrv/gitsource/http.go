@@ -29,7 +29,7 @@ func (s *source) openUploadPackConn(ctx context.Context, loc gitFileURL) (upload
 		return s.openSSH(ctx, loc)
 	case loc.scheme == "http" && !s.cfg.AllowHTTP:
 		return nil, invalidErrorf("the URL is git+http://, which can be read and changed in transit: " +
-			"use git+https://, or set Config.AllowHTTP")
+			"use git+https:// (in Go, see Config.AllowHTTP)")
 	}
 
 	conn := &httpConn{s: s, base: loc.scheme + "://" + hostPort(loc, "") + loc.repo, host: loc.host}
@@ -114,7 +114,8 @@ func checkHTTPStatusOK(resp *http.Response) error {
 	case status == http.StatusOK:
 		return nil
 	case status == http.StatusUnauthorized || status == http.StatusForbidden:
-		return statusError(lifecycle.Denied, "check Config.Credentials, and that the repository exists")
+		return statusError(lifecycle.Denied,
+			"check that the repository exists, and that you may read it (in Go, see Config.Credentials)")
 	case status == http.StatusNotFound || status == http.StatusGone:
 		return statusError(lifecycle.NotFound,
 			"check the repository's path; some servers hide repositories that the credentials cannot access")

@@ -56,8 +56,8 @@ func readPack(r io.Reader, maxObjects int, budget int64) (*objectStore, error) {
 	}
 	if int64(count) > int64(maxObjects) {
 		return nil, lifecycle.Unavailable.Errorf(
-			"the commit has %d objects, and %d are allowed: use a smaller repository, "+
-				"or raise Config.MaxObjects", count, maxObjects)
+			"the commit has %d objects, and %d are allowed: use a smaller repository"+
+				" (in Go, see Config.MaxObjects)", count, maxObjects)
 	}
 
 	for range count {
@@ -111,8 +111,8 @@ func (o *objectStore) chargeUnpackedBytes(n int64) error {
 }
 
 func unpackLimitError() error {
-	return lifecycle.Unavailable.Errorf("the commit unpacks to too many bytes: use a smaller repository, " +
-		"or raise Config.MaxUnpackedBytes")
+	return lifecycle.Unavailable.Errorf("the commit unpacks to too many bytes: use a smaller repository" +
+		" (in Go, see Config.MaxUnpackedBytes)")
 }
 
 // applyOrDeferDelta applies a delta if its base is known, and otherwise calls wait.

@@ -97,7 +97,7 @@ func classifyNetworkError(err error) error {
 		return known.Kind.Errorf("%w", known)
 	case errors.As(err, &certificate):
 		return lifecycle.Unavailable.Errorf(
-			"the server's certificate is not trusted: %w; add the site's CA bundle to Config.TLS", certificate)
+			"the server's certificate is not trusted: %w; install its CA (in Go, see Config.TLS)", certificate)
 	}
 	return lifecycle.Unavailable.Errorf("%w; check the host and the network", err)
 }

@@ -72,8 +72,8 @@ func parseSSHUser(u *url.URL, scheme string) (string, error) {
 
 	_, password := u.User.Password()
 	if scheme != "ssh" || password || strings.Trim(u.User.Username(), letters+digits+"._-") != "" {
-		return "", invalidErrorf("the URL contains credentials, which anyone who sees the URL can read: put them " +
-			"into Config.Credentials or Config.SSH")
+		return "", invalidErrorf("the URL contains credentials, which anyone who sees the URL can read: remove them" +
+			" (in Go, use Config.Credentials or Config.SSH)")
 	}
 	return u.User.Username(), nil
 }

@@ -51,7 +51,7 @@ func (n *Nodes) loadFromHSM(ctx context.Context) error {
 	}
 	if len(nodes) == 0 {
 		return lifecycle.Precondition.Errorf("no nodes to serve: HSM returned %d nodes, and none was selected; "+
-			"check HSM and the Config.Overlay filter", len(components.Components))
+			"check HSM and the filter (in Go, Config.Overlay)", len(components.Components))
 	}
 
 	nodes, err := bootsrv.ResolveGroups(nodes, n.cfg.Groups)

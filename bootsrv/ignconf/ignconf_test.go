@@ -194,7 +194,7 @@ func TestCompileRefusesInvalidConfigs(t *testing.T) {
 		"large": {
 			file: "a.ign",
 			data: strings.Repeat(" ", 4<<20+1),
-			want: "more than the 4194304 of Config.MaxBytes",
+			want: "limit of 4194304 (in Go, Config.MaxBytes)",
 		},
 		"many errors": {
 			file: "a.ign",

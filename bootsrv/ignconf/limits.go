@@ -15,7 +15,7 @@ import (
 const maxDepth = 64
 
 func (c *Compiler) sizeLimitError(n int) error {
-	return fmt.Errorf("it has %d bytes, more than the %d of Config.MaxBytes", n, c.cfg.MaxBytes)
+	return fmt.Errorf("it has %d bytes, more than the limit of %d (in Go, Config.MaxBytes)", n, c.cfg.MaxBytes)
 }
 
 func (c *Compiler) depthLimitError() error {
@@ -23,7 +23,7 @@ func (c *Compiler) depthLimitError() error {
 }
 
 func (c *Compiler) tooManyValuesError() error {
-	return fmt.Errorf("it has more than the %d keys and values of Config.MaxNodes", c.cfg.MaxNodes)
+	return fmt.Errorf("it has more than %d keys and values (in Go, see Config.MaxNodes)", c.cfg.MaxNodes)
 }
 
 // checkJSONLimits refuses JSON that is nested too deeply for recursive parsers, or has too many

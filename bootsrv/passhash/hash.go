@@ -31,17 +31,18 @@ type passwordHash interface {
 func parseHash(text string) (passwordHash, error) {
 	switch {
 	case text == "":
-		return nil, invalidHashErrorf("is empty: create one with passhash.Hash")
+		return nil, invalidHashErrorf("is empty: create one with ncnctl bootsrv hash (in Go, passhash.Hash)")
 	case strings.HasPrefix(text, "$argon2id$"):
 		return parseArgon2(text)
 	case strings.HasPrefix(text, "$2a$"), strings.HasPrefix(text, "$2b$"), strings.HasPrefix(text, "$2y$"):
 		return parseBcrypt(text)
 	}
-	return nil, invalidHashErrorf("is neither argon2id nor bcrypt: create one with passhash.Hash")
+	return nil, invalidHashErrorf("is neither argon2id nor bcrypt: create one with ncnctl bootsrv hash" +
+			" (in Go, passhash.Hash)")
 }
 
 func invalidHashErrorf(format string, args ...any) error {
-	return lifecycle.Invalid.Errorf("passhash.Config.Hash "+format, args...)
+	return lifecycle.Invalid.Errorf("the password's hash "+format, args...)
 }
 
 // bcryptHash is a bcrypt hash.

@@ -45,7 +45,7 @@ func (c Config) convertRPM(in *trackingReader, out *trackingWriter) error {
 	buffered := bufio.NewReaderSize(in, 64<<10)
 	h, err := rpmfile.ReadHeader(buffered, c.MaxHeaderBytes)
 	if errors.Is(err, rpmfile.ErrTooLarge) {
-		return fmt.Errorf("%w; the limit is Config.MaxHeaderBytes", err)
+		return fmt.Errorf("%w (in Go, see Config.MaxHeaderBytes)", err)
 	}
 	if err != nil {
 		return err

@@ -80,7 +80,7 @@ func (r *cpioReader) readNewcHeader() (cpioEntry, error) {
 		return cpioEntry{}, errPayload
 	}
 	if length > int64(r.maxNameBytes)+3 { // rpm writes "./" before it
-		return cpioEntry{}, fmt.Errorf("its payload has a name of %d bytes, more than the %d of Config.MaxNameBytes",
+		return cpioEntry{}, fmt.Errorf("its payload has a name of %d bytes, more than %d (in Go, Config.MaxNameBytes)",
 			length, r.maxNameBytes)
 	}
 

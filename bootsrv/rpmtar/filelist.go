@@ -128,7 +128,7 @@ func (c Config) readRPMFileNames(h rpmfile.Header) ([]string, error) {
 
 	n := h.ValueCount(tag)
 	if n > c.MaxEntries {
-		return nil, fmt.Errorf("it has %d files, more than the %d of Config.MaxEntries", n, c.MaxEntries)
+		return nil, fmt.Errorf("it has %d files, more than %d (in Go, Config.MaxEntries)", n, c.MaxEntries)
 	}
 	bases, err := c.readRPMStringTag(h, tag, n)
 	if err != nil {
@@ -164,11 +164,11 @@ func (c Config) prependDirNames(h rpmfile.Header, bases []string) ([]string, err
 		bases[i] = dirs[dirIndexes[i]] + base
 		total += int64(len(bases[i]))
 		if len(bases[i]) > c.MaxNameBytes {
-			return nil, fmt.Errorf("a name has %d bytes, more than the %d of Config.MaxNameBytes", len(bases[i]),
+			return nil, fmt.Errorf("a name has %d bytes, more than %d (in Go, Config.MaxNameBytes)", len(bases[i]),
 				c.MaxNameBytes)
 		}
 		if total > c.MaxHeaderBytes {
-			return nil, fmt.Errorf("its names have more than the %d bytes of Config.MaxHeaderBytes", c.MaxHeaderBytes)
+			return nil, fmt.Errorf("its names have more than %d bytes (in Go, Config.MaxHeaderBytes)", c.MaxHeaderBytes)
 		}
 	}
 	return bases, nil
@@ -200,7 +200,7 @@ func (c Config) readNumericAttributes(h rpmfile.Header, l *fileList) error {
 		{sizes, func(f *file, v uint64) error {
 			f.size = int64(v)
 			if f.size < 0 || f.size > c.MaxBytes {
-				return fmt.Errorf("%q has more than the %d bytes of Config.MaxBytes", f.name, c.MaxBytes)
+				return fmt.Errorf("%q has more than %d bytes (in Go, Config.MaxBytes)", f.name, c.MaxBytes)
 			}
 			return nil
 		}},

@@ -75,10 +75,10 @@ func (r *limitedPayloadReader) Read(p []byte) (int, error) {
 	r.read += int64(n)
 
 	if r.left < 0 {
-		return 0, fmt.Errorf("its payload has more than the %d bytes of Config.MaxBytes", r.cfg.MaxBytes)
+		return 0, fmt.Errorf("its payload has more than %d bytes (in Go, Config.MaxBytes)", r.cfg.MaxBytes)
 	}
 	if r.read > ratioCheckThreshold && r.read/r.cfg.MaxRatio > r.in.read {
-		return 0, fmt.Errorf("its payload unpacks to more than %d times its size, the limit in Config.MaxRatio",
+		return 0, fmt.Errorf("its payload unpacks to more than %d times its size (in Go, Config.MaxRatio)",
 			r.cfg.MaxRatio)
 	}
 	return n, err

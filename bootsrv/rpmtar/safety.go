@@ -35,7 +35,7 @@ func (l *fileList) checkSafeToExtract(limit int64) error {
 				f.name, f.mode)
 		}
 		if total > limit {
-			return fmt.Errorf("its files have more than the %d bytes of Config.MaxBytes", limit)
+			return fmt.Errorf("its files have more than %d bytes (in Go, Config.MaxBytes)", limit)
 		}
 
 		for dir := parentDir(f.name); dir != "" && !checkedDirs[dir]; dir = parentDir(dir) {

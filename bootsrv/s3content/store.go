@@ -110,7 +110,8 @@ func fillTempFile(file *os.File, write func(io.Writer) error) (sum string, size 
 }
 
 func tempFileError(err error) error {
-	return lifecycle.Unavailable.Errorf("cannot write the temporary file: %w; free some space in Config.SpoolDir", err)
+	return lifecycle.Unavailable.Errorf(
+		"cannot write the temporary file: %w; free some space (in Go, see Config.SpoolDir)", err)
 }
 
 // uploadIfAbsent uploads the object if there is none.

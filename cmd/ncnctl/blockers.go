@@ -52,7 +52,9 @@ func printBlockers(w *console, r jobReview, verdict error) {
 type blockerList []blocker
 
 func (l *blockerList) add(effect, node, cause string) *blocker {
-	cause = advice.Reword(cause)
+	if effect != onlyWarns { // a warning may be the bare output of a check
+		cause = advice.Reword(cause)
+	}
 	i := slices.IndexFunc(*l, func(b blocker) bool { return b.effect == effect && b.cause == cause })
 	if i < 0 {
 		i = len(*l)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/advice"
+	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/power"
@@ -245,7 +246,7 @@ func (a *app) printHostProgress(s job.Status, h job.HostStatus) {
 func printPhases(out *console, s job.Status, h job.HostStatus) {
 	checklist := checklistView{out: out}
 	isRunning := h.State == job.HostRunning && s.Owner != ""
-	for _, p := range groupIntoPhases(listBegunSteps(h), phaseTitlesOf(s)) {
+	for _, p := range groupIntoPhases(listBegunSteps(h), stepid.NewPhaser(s.Spec)) {
 		last := p.steps[len(p.steps)-1]
 		switch {
 		case isRunning && last.outcome == "":

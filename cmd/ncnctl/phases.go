@@ -13,8 +13,6 @@ import (
 // quickPhase is the duration below which logs omit a phase, and the checklist omits a minor one.
 const quickPhase = 5 * time.Second
 
-func phaseTitlesOf(s job.Status) stepid.Phaser { return stepid.NewPhaser(s.Spec) }
-
 // stepProgress is a step that has begun. Its outcome is empty until it ends.
 type stepProgress struct {
 	id, summary string

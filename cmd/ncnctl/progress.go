@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/advice"
 	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/job"
 )
@@ -53,7 +54,7 @@ type jobProgress struct {
 }
 
 func newJobProgress(begin lifecycle.Event, s job.Status) *jobProgress {
-	j := &jobProgress{id: begin.Job, phaser: phaseTitlesOf(s), total: begin.Total}
+	j := &jobProgress{id: begin.Job, phaser: stepid.NewPhaser(s.Spec), total: begin.Total}
 	for _, h := range s.Hosts {
 		switch {
 		case h.JobLevel:
@@ -104,7 +105,7 @@ func (n *notice) set(text string, at time.Time) {
 	if n.text == "" || text == "" {
 		*n = notice{since: at}
 	}
-	n.text = text
+	n.text = advice.Reword(text)
 }
 
 // hasLasted reports whether the notice has a text, and is at least d old.

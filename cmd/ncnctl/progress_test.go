@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/journal"
 )
@@ -220,7 +221,7 @@ func TestPhasesOfActionsAndUnknownSteps(t *testing.T) {
 	}
 
 	var titles []string
-	for _, p := range groupIntoPhases(steps, phaseTitlesOf(job.Status{})) {
+	for _, p := range groupIntoPhases(steps, stepid.Phaser{}) {
 		titles = append(titles, p.title)
 	}
 

@@ -82,28 +82,37 @@ var flagNames = map[string]string{
 	"workerImage":               "--worker-image",
 }
 
-// word matches a name with its qualifiers. It includes slashes and quotes, so that no part of a
-// path or of a quoted value is taken for a setting.
-var word = regexp.MustCompile(`[\w"/=-]+(\.[\w"/=-]+)*`)
+// phrase matches a quoted value, a remark for Go programmers, or a word. A word includes dots,
+// slashes and the like, so that no part of a path, a host name or an address is taken for a setting.
+var phrase = regexp.MustCompile(`"(\\.|[^"\\])*"| \(in Go, [^()]*\)|[\w/=@-]+(\.[\w/=@-]+)*`)
 
-// foreignText matches what precedes the words of a site's action or check, or a command's output.
-var foreignText = regexp.MustCompile(`\b(action|check)[- ]\S+( fails| returned no result)?: |exit status|\n`)
+// usersText matches the first label after which a message may contain its users' own words.
+var usersText = regexp.MustCompile(strings.Join([]string{
+	`\b(action|check)[- ]\S+( fails| returned no result)?: `, // an error of the site's own code
+	`exit status|\n`, // a command's output
+	`(^|paused |canceled |skipped )by |waived(: | \()`, // an operator's reason
+}, "|"))
 
 // Reword returns an error's text with flags and site file keys in place of the library's names for
-// them. It leaves the text of actions, checks and commands as it is.
+// them, and without remarks of the form "(in Go, ...)". It leaves quoted values, paths, reasons and
+// the output of scripts as they are.
 func Reword(text string) string {
-	first := text
-	if at := foreignText.FindStringIndex(text); at != nil {
-		first = text[:at[0]]
+	own := text
+	if at := usersText.FindStringIndex(text); at != nil {
+		own = text[:at[0]]
 	}
-	line := word.ReplaceAllStringFunc(first, func(name string) string {
+
+	line := phrase.ReplaceAllStringFunc(own, func(name string) string {
+		if strings.HasPrefix(name, " (in Go, ") {
+			return ""
+		}
 		return cmp.Or(flagNames[name], siteKeys[name], name)
 	})
-	if line != first { // see [lifecycle.OptionError.Error]
+	if line != own { // see [lifecycle.OptionError.Error]
 		line = strings.Replace(line, " is nil; set it", " is missing from the site file", 1)
 		line = strings.Replace(line, " are nil; set them", " are missing from the site file", 1)
 	}
-	return line + text[len(first):]
+	return line + text[len(own):]
 }
 
 // optionHints maps each other setting to a hint that names its flag or command.

@@ -26,6 +26,13 @@ func TestReword(t *testing.T) {
 		"quoted value":  {`unknown key "rebootIf"`, `unknown key "rebootIf"`},
 		"site's check":  {"check app: Spec.If is bad", "check app: Spec.If is bad"},
 		"output":        {"Spec.If failed:\nSpec.If", "--if failed:\nSpec.If"},
+		"stderr":        {"x: exit status 1: bad Spec.If", "x: exit status 1: bad Spec.If"},
+		"quoted words":  {`it printed "a \" Spec.If b"; set Spec.If`, `it printed "a \" Spec.If b"; set --if`},
+		"host name":     {"Site.Kube.example or a@Site.Kube", "Site.Kube.example or a@Site.Kube"},
+		"reason":        {"paused by ops: fix Config.Auth first", "paused by ops: fix Config.Auth first"},
+		"held node":     {"by ops: try NoDrain", "by ops: try NoDrain"},
+		"waiver":        {"waived: see rebootIf", "waived: see rebootIf"},
+		"remark for Go": {"too large (in Go, raise Config.MaxBytes): x", "too large: x"},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) { require.Equal(t, tt.want, Reword(tt.text)) })
@@ -39,12 +46,13 @@ var onlyForGo = strings.Fields(`
 	Config.Server.Proxies Config.Server.TrustHeaders Platform.EtcdPeers Platform.IdentityFile Platform.Note
 	Policy.MaxByGroup Rollout.Plan Site.Drain.Without Site.Host Spec.Consent VaultConfig.Path csm.NewCache
 	csm.Services.HSM job.New kube.SnapshotNode kubeadm.Note lifecycle.Option ncn.Rebuild power.BMC.Name
-	power.Fallback disk.EnableUUID`)
+	power.Fallback Info.Meta backup.Prefix backup.AcceptSealed agecrypt.New dirstore.Config.Dir
+	Config.Packages Config.Limits Config.SSH Config.Ignition Config.Dir bootsrv.Dir.Path ignconf.New disk.EnableUUID`)
 
 // A new name in a message needs an entry in siteKeys or flagNames, or else in onlyForGo.
 func TestEveryGoNameInAMessageHasATranslation(t *testing.T) {
 	goName := regexp.MustCompile(`\b[A-Za-z]+(\.[A-Z][A-Za-z]+)+`)
-	for _, dir := range []string{"cmd/ncnctl", "internal/s3client", "job", "kube", "ncn", "power", "sitefile"} {
+	for dir := range strings.FieldsSeq("backup bootsrv cmd/ncnctl internal/s3client job kube ncn power sitefile") {
 		for _, text := range listMessages(t, filepath.Join("..", "..", dir)) {
 			for _, name := range goName.FindAllString(Reword(text), -1) {
 				assert.Contains(t, onlyForGo, name, "in %s: %q", dir, text)

@@ -294,7 +294,8 @@ func (t *Template) sanitizeError(err error, n *Node, v Vars) error {
 	var value *valueError
 	switch {
 	case errors.Is(err, errTooLarge):
-		return refuse("the output of %s exceeds %d bytes: shorten it, or raise Limits.RenderBytes", t.name, v.Limit)
+		return refuse("the output of %s exceeds %d bytes: shorten it (in Go, see Limits.RenderBytes)",
+			t.name, v.Limit)
 	case errors.As(err, &value):
 		return refuse("%s, line %s: %w", t.name, line, value)
 	}
