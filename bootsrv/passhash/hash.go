@@ -38,7 +38,7 @@ func parseHash(text string) (passwordHash, error) {
 		return parseBcrypt(text)
 	}
 	return nil, invalidHashErrorf("is neither argon2id nor bcrypt: create one with ncnctl bootsrv hash" +
-			" (in Go, passhash.Hash)")
+		" (in Go, passhash.Hash)")
 }
 
 func invalidHashErrorf(format string, args ...any) error {
