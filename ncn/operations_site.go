@@ -190,7 +190,8 @@ func (s *Site) AwaitPreview(
 //
 // Unlike a plain retry, spec may select other nodes, because the inventory may have changed. added
 // lists those that the job does not include: unless it is empty, do not report the request as done.
-// The job also keeps its policy, consent and waivers. Everything else must be equal.
+// The job also keeps its consent, its waivers, its times, and the limits that spec does not set.
+// Everything else must be equal, except for the policy of a job that is done.
 //
 // Errors: Conflict if the job does other work, or has yet to start a node that spec leaves out.
 // Also Conflict if the job has failed, is paused or was canceled, because a script must not

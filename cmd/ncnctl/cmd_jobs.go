@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/advice"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -33,6 +34,8 @@ func (c *jobsCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 	if len(list) == 0 && listErr != nil {
 		return listErr
 	}
+
+	advice.CheckSoaks(ctx, jobs, list)
 
 	// Copy the list, so that an empty one is encoded as [] rather than null.
 	data := map[string]any{"cluster": a.site.File.Cluster, "jobs": append([]job.Status{}, list...)}

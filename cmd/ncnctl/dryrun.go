@@ -35,7 +35,7 @@ func (a *app) printDryRunSummary(r jobReview, verdict error) {
 	details := ncn.PreviewDetailsOf(r.Preview)
 	if r.skipsAllNodes() && verdict == nil {
 		printPackages(w, details)
-		w.printf("%s", describeNoWork(r.Job.Operation))
+		w.printf("%s", r.explainNoWork())
 		return
 	}
 

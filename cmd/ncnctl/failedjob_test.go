@@ -10,6 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/restapi"
+	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -77,5 +79,29 @@ func TestNewJobIsRefusedIfOnlyTheFailedJobCanFinishItsHost(t *testing.T) {
 		require.Equal(o.t, "continue first", parseAdvice(stderr).next[0])
 		failure = nil
 		o.expectConfirmed(exitOK, "continue first")
+	})
+}
+
+func TestJobThatWaitsForAnotherJobsFailedHostAdvisesContinuingThatJob(t *testing.T) {
+	onPatchedHosts(t, func(o operator, _ *[]string) {
+		repair := o.failPatchRun("host1", ncn.Return)
+		jobs := o.newServer()
+		spec := ncn.Spec{Op: ncn.OpMaintain, Hosts: []string{"host2", "host3"}, Actions: []ncn.Use{{Name: "update"}}}
+		_, err := jobs.Submit(o.t.Context(), spec, job.WithID("second"))
+		require.NoError(o.t, err)
+		began := time.Now()
+		o.runUntil(jobs, "second", func() bool { return time.Since(began) > 20*time.Minute })
+
+		shown, _ := o.expect(exitOK, "show second")
+		progress := getReply[restapi.JobProgress](o.t, o.newReadOnlyAPI(jobs), "/jobs/second")
+
+		require.Regexp(o.t, "^continue first", parseAdvice(shown).next[0], shown)
+		require.NotRegexp(o.t, "max-unavailable|higher limit", shown)
+		require.Regexp(o.t, "^ncnctl continue first", strings.Join(progress.Next, "\n"))
+		require.Zero(o.t, progress.Job.SuggestedLimit)
+		repair()
+		o.expectConfirmed(exitOK, "continue first")
+		time.Sleep(time.Hour)
+		require.Equal(o.t, lifecycle.StateDone, o.getJob("second").State)
 	})
 }

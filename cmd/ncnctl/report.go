@@ -84,7 +84,7 @@ func (a *app) printMultiNodeResult(s job.Status, reported string) {
 	})
 	hosts := slices.DeleteFunc(mergeEqualDeferrals(s.Hosts, reported), func(h job.HostStatus) bool {
 		isUntouched := h.State == job.HostWaiting && h.Attempts == 0
-		isSimplyDone := h.State == job.HostDone && h.Message == "" && h.FailedSoak == ""
+		isSimplyDone := h.State == job.HostDone && h.Message == "" && h.FailedSoak == "" && h.Unhealthy == ""
 		if isSimplyDone || h.Name == reported { // the row would repeat the progress or the error
 			return isTerminal || a.Quiet || isUneventful
 		}
@@ -152,6 +152,9 @@ func printWhyJobStopped(out *console, s job.Status) {
 		if h.FailedSoak != "" {
 			out.printParagraph("%s failed its soak: %s", h.Name, h.FailedSoak)
 		}
+		if h.Unhealthy != "" {
+			out.printParagraph("%s is unhealthy: %s", h.Name, firstLine(h.Unhealthy))
+		}
 		if h.OutOfService && s.Canceled != "" { // the report of a failure has the node's state
 			out.printParagraph("%s stays out of service until its checks pass", h.Name)
 		}
@@ -163,15 +166,11 @@ func printWhyJobStopped(out *console, s job.Status) {
 func printHostTable(out *console, hosts []job.HostStatus, reported string) {
 	rows := [][]string{{"NODE", "STATE", "TRIES", "TIME", "GROUP", "MESSAGE"}}
 	wasRetried := slices.ContainsFunc(hosts, func(h job.HostStatus) bool { return h.Attempts > 1 })
-	hasGroups := slices.ContainsFunc(hosts, func(h job.HostStatus) bool {
-		return h.Canary || h.Group != hosts[0].Group
-	})
 	for _, h := range hosts {
-		var tries, elapsed, group string
+		var tries, elapsed string
+		group := h.SiteGroup
 		if h.Canary {
-			group = joinNonEmpty(", ", h.Group, "canary")
-		} else if hasGroups {
-			group = h.Group
+			group = joinNonEmpty(", ", group, "canary")
 		}
 		if wasRetried {
 			tries = strconv.Itoa(h.Attempts)

@@ -33,7 +33,7 @@ func TestNodesThatNeedNoRebootAreNotReportedAsRebooted(t *testing.T) {
 				code, stdout, stderr := o.run(strings.Fields("reboot --all --if reboot-required " + flags)...)
 
 				require.Equal(o.t, exitOK, code)
-				require.Equal(o.t, "No nodes need a reboot.\n", stdout+stderr)
+				require.Equal(o.t, "All nodes are skipped: reboot-required does not hold.\n", stdout+stderr)
 				require.Empty(o.t, o.listJobs())
 			})
 		})

@@ -103,7 +103,7 @@ func colorOfState(cell string) (color text.Color, isState bool) {
 		return text.FgGreen, true
 	case "open", "running", "paused", "held", "canceling", "canceled", "skipped", "deferred", "begun", "warning":
 		return text.FgYellow, true
-	case "failed", "failed soak", "FAILED", "refused", "unknown", "needs-attention", "damaged", "unusable":
+	case "failed", "failed soak", "unhealthy", "FAILED", "refused", "unknown", "needs-attention", "damaged", "unusable":
 		return text.FgRed, true
 	}
 	return text.Reset, false

@@ -47,12 +47,15 @@ func TestErrorsUseTheWordsOfTheCommandLine(t *testing.T) {
 
 func TestRepeatedIDNamesTheFlagThatDiffers(t *testing.T) {
 	onPatchedHosts(t, func(o operator, _ *[]string) {
-		const command = "maintain host1 --action patch --id first --confirm host1"
-		o.detach(command)
+		const command = "maintain --all --action patch --id first --confirm lab:3"
+		o.detach(command + " --max-concurrent 2 --max-unavailable 2")
 
-		_, stderr := o.expect(exitRefused, command+" --reboot-if reboot-required")
+		for _, flag := range []string{"--reboot-if reboot-required", "--max-concurrent 1", "--canary 1", "--soak 1h"} {
+			_, stderr := o.expect(exitRefused, command+" "+flag)
 
-		require.Contains(o.t, stderr, "job first has other settings for --reboot-if;")
+			require.Contains(o.t, stderr, "job first has other settings for "+strings.Fields(flag)[0]+";")
+		}
+		o.expect(exitOK, command+" --max-concurrent 2")
 	})
 }
 
@@ -81,4 +84,12 @@ func TestRescueCopyIsNotCalledAPartialBackup(t *testing.T) {
 	entry := backupEntry{Verdict: "good", Partial: true, Default: true, isRescueCopy: true}
 
 	require.Equal(t, "good, rescue copy", entry.formatStatus())
+}
+
+func TestConditionThatHoldsNowhereIsNamed(t *testing.T) {
+	onPatchedHosts(t, func(o operator, _ *[]string) {
+		_, stderr := o.expect(exitOK, "maintain --all --action patch --if reboot-required")
+
+		require.Contains(o.t, stderr, "All nodes are skipped: reboot-required does not hold")
+	})
 }

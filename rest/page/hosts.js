@@ -12,7 +12,7 @@ export function hostTable(place, hosts, runs, now) {
   const axis = { start: Math.min(...times), end: Math.max(...times), now };
   const scale = times.length > 0 && el('div.axis',
     el('span', formatClock(axis.start)), el('span', formatClock(axis.end)));
-  const hasGroups = hosts.some((host) => host.group);
+  const hasGroups = hosts.some((host) => host.siteGroup);
   const columns = ['Node', hasGroups && 'Group', 'State', 'Time', scale || '', 'Step'].filter((name) => name !== false);
   return el('table.hosts', headings(...columns), hosts.map((host, i) => {
     const isOpen = host.name === place.host;
@@ -21,7 +21,7 @@ export function hostTable(place, hosts, runs, now) {
       el('tr',
         el('td.short', el('a', toggle, focusKey(`host ${host.name}`), { 'aria-expanded': isOpen }, host.name),
           remark(host.canary, 'canary')),
-        hasGroups && el('td.short.detail', host.group),
+        hasGroups && el('td.short.detail', host.siteGroup),
         el('td.short', badge(host.state),
           remark(host.rebooted, 'rebooted'), remark(host.outOfService, 'out of service')),
         el('td.short.detail', durationOf(host, now)),
@@ -58,7 +58,7 @@ const describeWait = (step) => step.blocker && el('div.waits', `waiting for ${st
 
 // summarize shortens the message of a failed host. The expanded row shows the full text.
 function summarize(host) {
-  const line = firstLine(host.failedSoak ?? host.message);
+  const line = firstLine(host.failedSoak ?? host.unhealthy ?? host.message);
   return hasFailed(host) && line.length > MAX_SUMMARY ? `${line.slice(0, MAX_SUMMARY)}…` : line;
 }
 

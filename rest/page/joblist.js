@@ -7,16 +7,20 @@ import { badge, hasNoOwner, progressBar, sortCounts, stateFilter } from './state
 
 const JOBS_PER_PAGE = 50;
 const STATES = ['open', 'done', 'failed', 'refused', 'unknown', 'needs-attention', 'deferred', 'canceled'];
+// The server filters by state. These are what an open job displays instead of its state.
+const ACTIVITIES = ['running', 'waiting', 'paused', 'interrupted', 'canceling'];
 
 // viewJobs begins the unfiltered list with all open jobs, however old they are.
 export async function viewJobs({ state, search, after }) {
-  const filters = Object.entries({ state, search, after }).filter(([, value]) => value);
+  const isActivity = ACTIVITIES.includes(state);
+  const filters = Object.entries({ state: isActivity ? 'open' : state, search, after }).filter(([, value]) => value);
   const [list, open] = await Promise.all([
     get(`jobs?${new URLSearchParams([...filters, ['limit', JOBS_PER_PAGE + 1]])}`), // one more reveals a next page
     filters.length === 0 ? get('jobs?open=true&limit=1000') : { jobs: [] },
   ]);
   const page = list.jobs.slice(0, JOBS_PER_PAGE);
-  const jobs = [...new Map([...open.jobs, ...page].map((job) => [job.id, job])).values()];
+  const jobs = [...new Map([...open.jobs, ...page].map((job) => [job.id, job])).values()]
+    .filter((job) => !isActivity || job.displayState === state);
   const hasOlder = list.jobs.length > page.length;
   return [
     title('Jobs', list.cluster && ` on ${list.cluster}`),

@@ -35,8 +35,10 @@ const countUnnamed = ({ length }) => length > MAX_NAMED && `and ${formatNumber(l
 
 function failureNotice(job) {
   const failed = job.hosts.filter(hasFailed);
-  const describe = (host) =>
-    host.failedSoak ? `failed its soak: ${host.failedSoak}` : `${host.state}: ${firstLine(host.message)}`;
+  const describe = ({ state, failedSoak, unhealthy, message }) => {
+    if (failedSoak) return `failed its soak: ${failedSoak}`;
+    return unhealthy ? `is unhealthy: ${firstLine(unhealthy)}` : `${state}: ${firstLine(message)}`;
+  };
   const more = countUnnamed(failed);
   return failed.length > 0 && el('div.notice.bad.failures',
     failed.slice(0, MAX_NAMED).map((host) => el('p', hostLink(job, host, 'failure'), ' ', describe(host))),

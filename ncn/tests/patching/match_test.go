@@ -4,6 +4,7 @@ import (
 	"io"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -25,7 +26,8 @@ func TestMatchJobComparesTheRequests(t *testing.T) {
 		refusal string
 	}{
 		"equal":           {change: func(*ncn.Spec) {}},
-		"another policy":  {change: func(s *ncn.Spec) { s.Policy.MaxConcurrent = 2 }},
+		"another policy":  {change: func(s *ncn.Spec) { s.Policy.MaxConcurrent = 2 }, refusal: "Policy.MaxConcurrent;"},
+		"a later end":     {change: func(s *ncn.Spec) { s.Policy.NotAfter = time.Now().Add(time.Hour) }},
 		"other spelling":  {change: setHosts("HOST2 Host1")},
 		"a new host":      {change: setHosts("host1 host2 host3"), added: []string{"host3"}},
 		"a host left out": {change: setHosts("host1"), refusal: "host2, which is no longer selected"},

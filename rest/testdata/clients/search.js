@@ -45,6 +45,10 @@ await withPage(ORIGIN, async (page) => {
   await seeFirstJob('nightly-45');
   assert.equal(await focusedText(), 'big-2');
 
+  // A bookmark may name what an open job displays.
+  await page.goto(`${HOME}#state=canceling`);
+  await see('#view', 'No job matches');
+
   // Old jobs are found by their state, and by a part of their ID.
   await page.click('nav >> text=done');
   await seeFirstJob('big-5');
