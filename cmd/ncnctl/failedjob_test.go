@@ -85,7 +85,7 @@ func TestNewJobIsRefusedIfOnlyTheFailedJobCanFinishItsHost(t *testing.T) {
 func TestJobThatWaitsForAnotherJobsFailedHostAdvisesContinuingThatJob(t *testing.T) {
 	onPatchedHosts(t, func(o operator, _ *[]string) {
 		repair := o.failPatchRun("host1", ncn.Return)
-		jobs := o.newServer()
+		jobs := job.New(o.site.Journal, ncn.Kind(o.site))
 		spec := ncn.Spec{Op: ncn.OpMaintain, Hosts: []string{"host2", "host3"}, Actions: []ncn.Use{{Name: "update"}}}
 		_, err := jobs.Submit(o.t.Context(), spec, job.WithID("second"))
 		require.NoError(o.t, err)
