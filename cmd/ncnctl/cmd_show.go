@@ -102,7 +102,8 @@ func (a *app) adviseOnView(ctx context.Context, status job.Status, node *ncn.Nod
 	if status.Owner != "" && status.Paused == "" {
 		at := 0
 		awaitsOperator := func(h job.HostStatus) bool { return h.FailedSoak != "" || h.State == job.HostHeld }
-		if slices.ContainsFunc(status.Hosts, awaitsOperator) { // watching alone would not end
+		awaitsOtherJob := slices.ContainsFunc(status.Advice, func(a job.Advice) bool { return a.Job != "" })
+		if awaitsOtherJob || slices.ContainsFunc(status.Hosts, awaitsOperator) { // watching alone would not end
 			at = len(help.Next)
 		}
 		help.Next = slices.Insert(help.Next, at, a.suggest("show", status.ID, "--watch"))

@@ -60,6 +60,8 @@ var flagNames = map[string]string{
 	"Policy.Waves.Size":         "--wave",
 	"Policy.Waves.Soak":         "--soak",
 	"Policy.Budget.Total":       "--failure-budget",
+	"Policy.Serial":             "--zone-by-zone",
+	"Policy.Windows":            "--window",
 	"Policy.NotBefore":          "--not-before",
 	"Policy.NotAfter":           "--not-after",
 	"Spec.Actions":              "--action or --set",

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/internal/jobscope"
 )
 
 // Neither marker appears in the command line, which a login with "set -x" would print.
@@ -98,6 +99,9 @@ func (s *session) prepareSudo(ctx context.Context, facts sudoFacts, isHostTruste
 	}
 	switch {
 	case s.password.IsZero() && !facts.isSudoRS:
+		return nil
+	case s.password.IsZero() && jobscope.IsForView(ctx): // each new process would fail once more
+		s.usesSudo = false
 		return nil
 	case facts.isBooting: // pam_nologin refuses the earliest logins with the same kind of error
 		return s.peer.errorf(lifecycle.Unauthenticated, "sudo is not tried while the node is booting; nothing was run")
