@@ -77,14 +77,3 @@ func (s state) mayBeInService() bool {
 
 // rebootKeepsSystem reports whether the node may be running, and its next boot keeps its system.
 func (s state) rebootKeepsSystem() bool { return !s.isOff() && !s.isWiped() && !s.Armed }
-
-// IsHealthUnknown reports whether a source that could reveal a problem has not responded. The BMC
-// has nothing to add about a node that responds itself.
-func (n NodeState) IsHealthUnknown() bool {
-	for source := range n.Errors {
-		if source != "power" || n.Reachability != NodeReachable {
-			return true
-		}
-	}
-	return false
-}
