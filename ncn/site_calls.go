@@ -2,6 +2,7 @@ package ncn
 
 import (
 	"context"
+	"sync"
 	"time"
 
 	"github.com/ncnkit/lifecycle/internal/guard"
@@ -22,6 +23,17 @@ func mapParallel[T, R any](items []T, f func(T) R) []R {
 	}
 	wg.Wait()
 	return results
+}
+
+// onceValue is [sync.OnceValue] for a function that may wait. Concurrent callers queue on a
+// channel, because the clock of testing/synctest stops while a goroutine waits for a mutex.
+func onceValue[T any](f func() T) func() T {
+	once, turn := sync.OnceValue(f), make(chan struct{}, 1)
+	return func() T {
+		turn <- struct{}{}
+		defer func() { <-turn }()
+		return once()
+	}
 }
 
 // stateTimeout limits a request for the state of a node or of the cluster.
