@@ -111,12 +111,20 @@ func TestPreflightDoesNotListAllNodesForEachHost(t *testing.T) {
 func TestSoakDoesNotListAllNodes(t *testing.T) {
 	const workers, replicas = 10, 10
 
+	var atSubmission int64
 	api := countLists(t, workers, replicas, func(ctx context.Context, site *ncn.Site, names []string) error {
 		spec := ncn.Spec{Op: ncn.OpReboot, Hosts: names[:2]}
 		spec.Policy.Canary = 1
 		spec.Policy.Waves.Soak = lifecycle.Duration(time.Hour)
-		return job.New(site.Journal, ncn.Kind(site)).Run(ctx, spec)
+		jobs := job.New(site.Journal, ncn.Kind(site))
+		id, err := jobs.Submit(ctx, spec)
+		if err != nil {
+			return err
+		}
+		atSubmission = site.Kube.(*countingKube).nodeLists.Swap(0)
+		return jobs.Execute(ctx, id)
 	})
 
+	require.LessOrEqual(t, atSubmission, int64(1), "lists of all Nodes to find those that are down")
 	require.LessOrEqual(t, api.nodeLists.Load(), int64(2), "lists of all Nodes for two hosts")
 }
