@@ -17,11 +17,22 @@ func TestPromptNamesTheDeadNodeThatWillBlockTheJob(t *testing.T) {
 	onPlainCluster(t, sixNodes, func(o operator) {
 		o.turnOff("worker2")
 
-		s := o.watchScreen(exitRefused, "reboot worker1 worker3", "no")
+		s := o.watchScreen(exitRefused, "reboot worker1 worker3 --not-before 2000-01-02T00:00:00Z", "no")
 
 		preview, _, hasAsked := strings.Cut(s.text(), "to continue:")
-		require.True(o.t, hasAsked, "the job can wait for the node, so it is not refused")
+		require.True(o.t, hasAsked, "a scheduled job can wait for the node, so it is not refused")
 		require.Contains(o.t, preview, "worker2")
+	})
+}
+
+func TestDeadNodeThatBlocksAJobNowIsRefusedWithoutAPrompt(t *testing.T) {
+	onPlainCluster(t, sixNodes, func(o operator) {
+		o.turnOff("worker2")
+
+		text := o.watchScreen(exitRefused, "reboot worker1 worker3", "no").text()
+
+		require.NotContains(o.t, text, "to continue:")
+		require.Contains(o.t, text, "worker2")
 	})
 }
 

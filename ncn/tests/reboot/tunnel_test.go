@@ -3,6 +3,7 @@ package reboot_test
 import (
 	"context"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -79,9 +80,14 @@ func TestPowerCycleRevivesAReadyNodeWhoseSSHDHangs(t *testing.T) {
 func TestPoolThatWaitsForAHostNamesItsProxysError(t *testing.T) {
 	rig.Run(t, fakes.Layout{Standalone: 2, NoBMC: true}, func(t *testing.T, f *rig.Fixture) {
 		f.Site.Exec = tunnel{f.Site.Exec, func(node string) bool { return node == "host2" }}
+		later := ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"host1", "host2"}}
+		later.Policy.NotBefore = time.Now().Add(time.Minute) // only a scheduled job waits for the host
 
-		err := f.Run(ncn.OpReboot, "host1", "host2")
+		refusal := f.Run(ncn.OpReboot, "host1", "host2")
+		err := f.Jobs().Run(t.Context(), later)
 
+		require.ErrorAs(t, refusal, new(*ncn.NodesDownError))
+		require.Regexp(t, `host2 \(unreachable: .*`+proxyMessage, refusal)
 		require.Regexp(t, `the limit is 1: host2 \(unreachable: .*`+proxyMessage, err)
 	})
 }

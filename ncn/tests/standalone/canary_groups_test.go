@@ -1,6 +1,7 @@
 package standalone_test
 
 import (
+	"io"
 	"testing"
 	"time"
 
@@ -23,6 +24,12 @@ func inMixedPool(t *testing.T, name string, test func(*testing.T, *shop)) {
 		f.PollLessOften()
 		s := newShop(f, nil)
 		f.MarkRebootRequired()
+		f.HandleCommand("condition.always", func(m *fakes.Machine, _ []string, _ io.Reader, _, _ io.Writer) error {
+			if m.BootCount() > 1 { // the reboot has cleared the condition
+				return &lifecycle.ExitError{Status: 1}
+			}
+			return nil
+		})
 		s.spec.If, s.spec.Policy.Canary = f.Spec.If, 1
 		s.spec.Policy.Waves = rollout.Waves{Soak: lifecycle.Duration(30 * time.Minute)}
 		test(t, s)
