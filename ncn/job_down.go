@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/disruption"
@@ -61,13 +62,18 @@ func (e *NodesDownError) Error() string {
 // leaves failed reads to the job, which retries them. planned has the nodes that were planned
 // already, if any.
 func (b batch) checkDownNodesLeaveRoom(ctx context.Context, planned []NodePreview) error {
-	startsNow := b.spec.Policy.MayStartAt(b.site.currentTime()) // otherwise the nodes may be back in time
-	if !b.countsDisruptions() || b.isIdle || !startsNow || jobscope.IsUpdate(ctx) {
+	if !b.countsDisruptions() || b.isIdle || jobscope.IsUpdate(ctx) {
 		return nil
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
+	if !b.spec.Policy.MayStartAt(b.site.currentTime()) { // nodes that are down may be back in time
+		listNone := func(context.Context) ([]lifecycle.Disruption, error) { return nil, nil }
+		locked, _ := b.newTurnsOfMembers().mergeWithLockTable(ctx, listNone) // only listNone could fail
+		return b.checkUnfinishedNodesLeaveRoom(ctx, locked)
+	}
+
 	down, out := b.listDownNodes(ctx)
 	if len(down) < b.limitFor(hostsOf(b.nodes())) {
 		return b.checkUnfinishedNodesLeaveRoom(ctx, out)
@@ -93,6 +99,7 @@ func (b batch) checkUnfinishedNodesLeaveRoom(ctx context.Context, out []lifecycl
 	}
 	table, _ := disruption.Read(ctx, b.site.lockStore()) // the job reports the error
 	r := &scheduler.Rollout{Rollout: *b.newRollout()}
+	r.Policy.NotBefore, r.Policy.Windows = time.Time{}, nil // a scheduled job claims its nodes at once
 	for _, lock := range table.Locks {
 		d := b.describeOwnLock(lock)
 		if d.By != "" && b.keepsFromContinuing(ctx, lock.Job, lock.Node) && r.IsBlockedByLimit(out...) {
@@ -108,15 +115,19 @@ func (b batch) limitFor(hosts []string) int {
 	return b.site.limitsOf(b.spec, "").Total
 }
 
-// listDownNodes returns the unavailable nodes that nobody has taken out of service or is working
-// on, or none if that is unknown. out has all unavailable nodes.
-func (b batch) listDownNodes(ctx context.Context) (down, out []lifecycle.Disruption) {
-	pool := b.newPoolProber()
+func (b batch) newTurnsOfMembers() *turns {
 	ts := &turns{batch: b, byHost: map[string]batchMember{}}
 	for _, m := range b.members {
 		ts.byHost[m.Host] = m
 	}
-	out, err := ts.mergeWithLockTable(ctx,
+	return ts
+}
+
+// listDownNodes returns the unavailable nodes that nobody has taken out of service or is working
+// on, or none if that is unknown. out has all unavailable nodes.
+func (b batch) listDownNodes(ctx context.Context) (down, out []lifecycle.Disruption) {
+	pool := b.newPoolProber()
+	out, err := b.newTurnsOfMembers().mergeWithLockTable(ctx,
 		func(ctx context.Context) ([]lifecycle.Disruption, error) {
 			out, err := readWithTimeout(ctx, b.site.listUnavailable)
 			if err != nil {

@@ -41,44 +41,57 @@ func (o operator) failPatchRun(hosts string, stages ...ncn.CheckStage) (repair f
 	return func() { isBad = false }
 }
 
-func TestNewJobForTheHostsOfAFailedJobAdvisesContinuingThatJob(t *testing.T) {
-	tests := map[string]string{
-		"the failed host is deferred": "--all --reboot-if reboot-required --confirm lab:3",
-		"the failed host is left out": "host2 --max-unavailable 1 --confirm host2",
+func TestNewJobForTheHostsOfAFailedJobAdvisesAJobThatCanFinish(t *testing.T) {
+	tests := map[string]struct{ selection, want string }{
+		// The new job has taken over the host and its checks, and has stopped at the inhibitor.
+		"the failed host is included": {"--all --reboot-if reboot-required --confirm lab:3", "continue second"},
+		"the failed host is left out": {"host2 --max-unavailable 1 --confirm host2", "continue first"},
 	}
-	for name, selection := range tests {
+	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			onPatchedHosts(t, func(o operator, _ *[]string) {
 				repair := o.failPatchRun("--all", ncn.Return)
 				o.Machine("host1").SetShutdownInhibitor("backup")
 
 				const command = "maintain --action update --id second --timeout 30m "
-				_, _, stderr := o.run(strings.Fields(command + selection)...)
+				_, _, stderr := o.run(strings.Fields(command + tt.selection)...)
 
 				require.NotContains(o.t, stderr, "--max-unavailable 2")
 				require.NotContains(o.t, stderr, "has expired", "the job must not wait")
 				next := parseAdvice(stderr).next
-				require.Equal(o.t, "continue first", next[0])
+				require.Equal(o.t, tt.want, next[0])
 				repair()
 				o.Machine("host1").SetShutdownInhibitor("")
 				o.expect(exitOK, next[0])
+				for _, h := range o.getJob(strings.Fields(tt.want)[1]).Hosts {
+					require.Equal(o.t, job.HostDone, h.State, h.Name)
+				}
 			})
 		})
 	}
 }
 
-func TestNewJobIsRefusedIfOnlyTheFailedJobCanFinishItsHost(t *testing.T) {
+// leaveActionUnfinished makes job "first" lose its connection during the patch of host1.
+func (o operator) leaveActionUnfinished() {
+	failure := lifecycle.Unknown.Errorf("the connection was lost")
+	o.site.Actions[0].Do = ncn.Func(func(context.Context, ncn.Task) error { return failure })
+	o.expectConfirmed(exitNeedsAttention, "maintain --all --action patch --id first")
+	failure = nil
+}
+
+func TestNewJobThatDefersAFailedJobsHostAdvisesContinuingThatJob(t *testing.T) {
 	onPatchedHosts(t, func(o operator, _ *[]string) {
-		failure := lifecycle.Unknown.Errorf("the connection was lost")
-		o.site.Actions[0].Do = ncn.Func(func(context.Context, ncn.Task) error { return failure })
-		o.expectConfirmed(exitNeedsAttention, "maintain --all --action patch --id first")
+		o.leaveActionUnfinished()
 
-		_, stderr := o.expect(exitRefused, "maintain --all --action patch --id second --timeout 10m --confirm lab:3")
+		const command = "maintain --all --action patch --id second --max-unavailable 2 --confirm lab:3"
+		_, _, stderr := o.run(strings.Fields(command)...)
 
-		require.Len(o.t, o.listJobs(), 1)
-		require.Equal(o.t, "continue first", parseAdvice(stderr).next[0])
-		failure = nil
-		o.expectConfirmed(exitOK, "continue first")
+		require.Equal(o.t, job.HostDeferred, o.getJob("second").Hosts[0].State)
+		next := parseAdvice(stderr).next
+		require.Equal(o.t, []string{"continue first", "continue second"}, next)
+		for _, step := range next {
+			o.expectConfirmed(exitOK, step)
+		}
 	})
 }
 
@@ -104,4 +117,21 @@ func TestJobThatWaitsForAnotherJobsFailedHostAdvisesContinuingThatJob(t *testing
 		time.Sleep(time.Hour)
 		require.Equal(o.t, lifecycle.StateDone, o.getJob("second").State)
 	})
+}
+
+func TestNewJobIsRefusedIfOnlyTheFailedJobCanFinishItsHost(t *testing.T) {
+	for name, start := range map[string]string{"at once": "", "scheduled": "--not-before 2000-01-01T00:05:00Z"} {
+		t.Run(name, func(t *testing.T) {
+			onPatchedHosts(t, func(o operator, _ *[]string) {
+				o.leaveActionUnfinished()
+
+				const command = "maintain --all --action patch --id second --timeout 10m --confirm lab:3 "
+				_, stderr := o.expect(exitRefused, command+start)
+
+				require.Len(o.t, o.listJobs(), 1)
+				require.Equal(o.t, "continue first", parseAdvice(stderr).next[0])
+				o.expectConfirmed(exitOK, "continue first")
+			})
+		})
+	}
 }
