@@ -26,6 +26,7 @@ func TestErrorsUseTheWordsOfTheCommandLine(t *testing.T) {
 		"reboot host2.example.com":                   "did you mean host2?",
 		"reboot --all --exclude HOST3.example.com":   "did you mean host3?",
 		"reboot web":                                 "did you mean the group web (--group web)?",
+		"reboot host9":                               "the inventory has no such node\n",
 		"reboot printer":                             "the inventory has no such node\n",
 		"reboot --all --not-before 2030-01-02T00:00:00Z --not-after 2030-01-01T00:00:00Z": "--not-after is not " +
 			"later than --not-before",
