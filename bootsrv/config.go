@@ -168,7 +168,9 @@ const (
 // Check returns an Invalid error for a bad configuration. Check does no I/O.
 func (c Config) Check() error {
 	if c.BaseURL != "" && !isValidBaseURL(c.BaseURL) {
-		return lifecycle.Invalid.Errorf("the base URL (in Go, Config.BaseURL) must be like https://host[:port][/prefix]")
+		return lifecycle.Invalid.Errorf(
+			"the base URL (in Go, Config.BaseURL) must be like https://host[:port][/prefix]",
+		)
 	}
 	for _, name := range c.Packages {
 		if !packageName.MatchString(name) {
