@@ -86,6 +86,7 @@ func TestCanaryForEachGroup(t *testing.T) {
 		timer := ncn.Timer{Site: s.Site, Spec: s.spec}
 		_, _ = timer.Run(t.Context()) // defers host1 and host2
 		repair()
+		s.MarkRebootRequired() // the rebooted hosts are due again
 
 		preview, err := timer.Preview(t.Context())
 
