@@ -30,7 +30,7 @@ func (d *Duration) UnmarshalJSON(data []byte) error {
 	}
 	parsed, err := time.ParseDuration(text)
 	if err != nil {
-		return Invalid.Errorf(`%.40q is not a duration: use a number with a unit, such as "30m"`, text)
+		return Invalid.Errorf(`%.40q is not a duration: use a number with a unit (s, m or h), such as "30m"`, text)
 	}
 	*d = Duration(parsed)
 	return nil

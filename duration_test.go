@@ -39,3 +39,9 @@ func TestDurationIsAStringInJSON(t *testing.T) {
 		})
 	}
 }
+
+func TestDurationInDaysNamesTheUnits(t *testing.T) {
+	err := json.Unmarshal([]byte(`"1d"`), new(lifecycle.Duration))
+
+	require.ErrorContains(t, err, "s, m or h")
+}
