@@ -85,7 +85,7 @@ var flagNames = map[string]string{
 }
 
 // phrase matches a quoted value, a remark for Go programmers, or a word. A word includes dots,
-// slashes and the like, so that no part of a path, a host name or an address is taken for a setting.
+// slashes and the like, so that no part of a path, a name or an address is taken for a setting.
 var phrase = regexp.MustCompile(`"(\\.|[^"\\])*"| \(in Go, [^()]*\)|[\w/=@-]+(\.[\w/=@-]+)*`)
 
 // usersText matches the first label after which a message may contain its users' own words.
