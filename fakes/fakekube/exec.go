@@ -6,9 +6,11 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"strconv"
+	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -133,5 +135,18 @@ func newExecStatus(exitCode int, err error) metav1.Status {
 type hijackableWriter struct{ http.ResponseWriter }
 
 func (w hijackableWriter) Hijack() (net.Conn, *bufio.ReadWriter, error) {
-	return http.NewResponseController(w.ResponseWriter).Hijack()
+	conn, buffer, err := http.NewResponseController(w.ResponseWriter).Hijack()
+	return lingeringConn{conn}, buffer, err
+}
+
+// lingeringConn reads the client's remaining frames before it closes. Closing a socket that has
+// unread input resets the connection, which can discard the exit status.
+type lingeringConn struct{ net.Conn }
+
+func (c lingeringConn) Close() error {
+	if conn, ok := c.Conn.(interface{ CloseWrite() error }); ok && conn.CloseWrite() == nil {
+		_ = c.SetReadDeadline(time.Now().Add(time.Second))
+		_, _ = io.Copy(io.Discard, c.Conn)
+	}
+	return c.Conn.Close()
 }
