@@ -115,7 +115,7 @@ func (patchWork) Steps(t Task, facts json.RawMessage) (steps, final []lifecycle.
 		if planned := decodePackages(facts); isRetry && planned != nil {
 			// A failed attempt reports nothing, although it may have installed most of the updates.
 			isHeld := func(name string) bool { return slices.Contains(packages.Held, name) }
-			all := append(packages.Changed, slices.DeleteFunc(planned.Pending, isHeld)...)
+			all := slices.Concat(packages.Changed, slices.DeleteFunc(planned.Pending, isHeld))
 			packages.Changed = slices.Compact(slices.Sorted(slices.Values(all)))
 		}
 		data, _ := json.Marshal(packages) // plain data

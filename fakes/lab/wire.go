@@ -31,11 +31,11 @@ const (
 	Down      = "down"      // the operating system is no longer reachable
 )
 
-// The event for a change in the number of masters or storage nodes that may fail.
-const (
-	sourceCluster Source = "cluster"
-	tolerates            = "tolerates"
-)
+// sourceCluster is the source of events about the cluster as a whole.
+const sourceCluster Source = "cluster"
+
+// tolerates is the event for a change in the number of masters or storage nodes that may fail.
+const tolerates = "tolerates"
 
 // Event is one line of wire.jsonl. The file also has the details of each request, which are meant
 // for people and may change. Events contain no secrets.

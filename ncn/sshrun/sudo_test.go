@@ -139,7 +139,7 @@ func (f *sudoFleet) authenticate(host sudoHost, mayNotAsk bool, in *bufio.Reader
 	}
 
 	for {
-		fmt.Fprint(stderr, "[lifecycle%password]")
+		_, _ = io.WriteString(stderr, "[lifecycle%password]")
 		line, err := in.ReadString('\n')
 		if err != nil {
 			return false
