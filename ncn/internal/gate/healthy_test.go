@@ -149,18 +149,22 @@ func TestNodeMustStayOnOneBoot(t *testing.T) {
 		takes  time.Duration
 	}{
 		"healthy": {nil, minUptime},
-		"reboots": {afterProbes("s1", 2, rebooted("s1")), 20*time.Second + minUptime},
-		"is briefly unreachable": {
-			all(afterProbes("s1", 1, unreachable("s1")), afterProbes("s1", 2, responds)), 20*time.Second + minUptime,
+		"reboots": {afterProbes("s1", 1, rebooted("s1")), 2 * minUptime},
+		"is unreachable when the count ends": {
+			all(afterProbes("s1", 1, unreachable("s1")), afterProbes("s1", 2, responds)), 2*minUptime + 10*time.Second,
 		},
+	}
+	withoutTimeout := func(c *stubCluster) gate.Disruption {
+		c.gates.Timeouts.Services = time.Hour
+		return gate.NewDisruption(c.gates, nodeNamed("s1"), time.Hour)
 	}
 
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				for _, wait := range []lifecycle.Step{
-					disruptionOf(newStubCluster(tt.change).gates, "s1").WaitBackInServiceStep(new(gate.Uptime)),
-					disruptionOf(newStubCluster(tt.change, wiped("s1"), cephStopped("s1")).gates, "s1").
+					withoutTimeout(newStubCluster(tt.change)).WaitBackInServiceStep(new(gate.Uptime)),
+					withoutTimeout(newStubCluster(tt.change, wiped("s1"), cephStopped("s1"))).
 						WaitStablyUpStep("up", new(gate.Uptime)),
 				} {
 					began := time.Now()
