@@ -95,7 +95,9 @@ func (c podCensus) readWorkloads(ctx context.Context) ([]Workload, error) {
 	})
 	fillLabels(ctx, c.api, c.workloads)
 	for _, w := range c.workloads {
-		counted, err := c.countWorkload(ctx, w)
+		// Another node of the preview may be counting it right now.
+		count := func(ctx context.Context) (workloadCount, error) { return c.countWorkload(ctx, w) }
+		counted, err := jobscope.ReadOnceForKey(ctx, w.key(), count)
 		if err != nil {
 			return nil, err
 		}

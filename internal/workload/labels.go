@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ncnkit/lifecycle/internal/jobscope"
 	"github.com/ncnkit/lifecycle/kube"
 )
 
@@ -26,19 +27,19 @@ func fillLabels(ctx context.Context, api kube.API, all []Workload) {
 	defer cancel()
 	for i, w := range all {
 		if w.isBuiltIn() && !w.IsDaemonSet() && ctx.Err() == nil {
-			all[i].Labels = readMatchLabels(ctx, api, w)
+			read := func(ctx context.Context) (matchLabels, error) { return readMatchLabels(ctx, api, w) }
+			all[i].Labels, _ = jobscope.ReadOnceForKey(ctx, w.key(), read)
 		}
 	}
 }
 
+type matchLabels map[string]string
+
 // readMatchLabels returns the labels of the workload's selector, which is immutable in apps/v1.
-func readMatchLabels(ctx context.Context, api kube.API, w Workload) map[string]string {
+func readMatchLabels(ctx context.Context, api kube.API, w Workload) (matchLabels, error) {
 	found, err := api.Objects(ctx, w.objectQuery())
-	if err != nil {
-		return nil
-	}
-	if len(found) == 0 || found[0].UID != w.UID {
-		return nil
+	if err != nil || len(found) == 0 || found[0].UID != w.UID {
+		return nil, err
 	}
 
 	var body struct {
@@ -47,11 +48,11 @@ func readMatchLabels(ctx context.Context, api kube.API, w Workload) map[string]s
 		}
 	}
 	if err := json.Unmarshal(found[0].JSON, &body); err != nil {
-		return nil
+		return nil, err
 	}
 	labels := body.Spec.Selector.MatchLabels
 	delete(labels, revisionLabel) // the other ReplicaSets of a Deployment count too
-	return labels
+	return labels, nil
 }
 
 // findLabelsWithValue returns the labels that have the given value on every pod. A custom resource

@@ -195,7 +195,7 @@ func TestHostsOfAPreviewShareOneListOfNodes(t *testing.T) {
 
 func TestDryRunOfARebootMakesFewCallsPerNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		workers := level.Sample(20, 100)
+		workers := level.Sample(20, 600)
 		counted := newCountedSite(t, scenario{bareSite, ncn.OpReboot}, workers)
 		counted.addPods(t)
 		var reads, commands atomic.Int64
@@ -206,6 +206,7 @@ func TestDryRunOfARebootMakesFewCallsPerNode(t *testing.T) {
 			case fakes.Exec:
 				commands.Add(1)
 			}
+			time.Sleep(time.Millisecond) // the nodes' reads overlap, as on a real network
 			return nil
 		}, nil)
 
