@@ -25,6 +25,8 @@ type row struct {
 	write    func(t *testing.T, dir string)
 	damage   func(t *testing.T, dir string)
 	isSparse bool
+	// hasChanges marks a restore over files. ncnctl saves them first, which takes restic another backup.
+	hasChanges bool
 }
 
 // tool is a backup program with an empty store.
@@ -51,8 +53,8 @@ func TestCPUTime(t *testing.T) {
 	for _, r := range []row{
 		{name: "512MiB", write: writeLargeFiles, damage: emptyDir},
 		{name: "50000-files", write: writeSmallFiles(50_000), damage: emptyDir},
-		{name: "5000-changed", write: writeSmallFiles(5_000), damage: changeFiles},
-		{name: "50000-changed", write: writeSmallFiles(50_000), damage: changeFiles},
+		{name: "5000-changed", write: writeSmallFiles(5_000), damage: changeFiles, hasChanges: true},
+		{name: "50000-changed", write: writeSmallFiles(50_000), damage: changeFiles, hasChanges: true},
 		{name: "sparse-2GiB", write: writeSparseFile, damage: emptyDir, isSparse: true},
 	} {
 		t.Run(r.name, func(t *testing.T) { r.compare(t, programs, kubeconfig) })
@@ -77,6 +79,10 @@ func (r row) compare(t *testing.T, programs programs, kubeconfig string) {
 
 	t.Logf("CPU time: %s, backup: %s", r.name, formatComparison(peer.backups, plain.backups, encrypted.backups))
 	t.Logf("CPU time: %s, restore: %s", r.name, formatComparison(peer.restores, plain.restores, encrypted.restores))
+	if r.hasChanges {
+		t.Logf("CPU time: %s, restore against backup and restore: %s",
+			r.name, formatComparison(peer.savesAndRestores, plain.restores, encrypted.restores))
+	}
 	if r.isSparse {
 		t.Logf("CPU time: %s, MiB on disk after the restore: plain %d, encrypted %d, restic %d",
 			r.name, plain.allocated/mib, encrypted.allocated/mib, peer.allocated/mib)
@@ -86,7 +92,8 @@ func (r row) compare(t *testing.T, programs programs, kubeconfig string) {
 // results has the measurements of one tool.
 type results struct {
 	backups, restores []cpuTime
-	allocated         int64 // bytes on disk after the last restore
+	savesAndRestores  []cpuTime // restores, with restic's backup of the changed files
+	allocated         int64     // bytes on disk after the last restore
 }
 
 // add measures one backup and one restore, and checks that the files are back.
@@ -94,7 +101,13 @@ func (all *results) add(t *testing.T, r row, n *node, want tree, program tool) {
 	t.Helper()
 	all.backups = append(all.backups, program.backUp(t))
 	r.damage(t, n.dataDir())
-	all.restores = append(all.restores, program.restore(t))
+	var saved cpuTime
+	if peer, ok := program.(restic); ok && r.hasChanges {
+		saved = peer.saveChanges(t)
+	}
+	restored := program.restore(t)
+	all.restores = append(all.restores, restored)
+	all.savesAndRestores = append(all.savesAndRestores, saved.plus(restored))
 
 	got := readTree(t, n.dataDir())
 	require.Empty(t, got.firstDifference(want), "after the restore by %T", program)
@@ -105,6 +118,10 @@ func (all *results) add(t *testing.T, r row, n *node, want tree, program tool) {
 type cpuTime struct{ client, sshd time.Duration }
 
 func (c cpuTime) total() time.Duration { return c.client + c.sshd }
+
+func (c cpuTime) plus(other cpuTime) cpuTime {
+	return cpuTime{c.client + other.client, c.sshd + other.sshd}
+}
 
 func median(all []cpuTime) cpuTime {
 	sorted := slices.SortedFunc(slices.Values(all), func(a, b cpuTime) int { return int(a.total() - b.total()) })

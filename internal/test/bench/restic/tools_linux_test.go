@@ -105,11 +105,16 @@ func (r restic) command(t *testing.T, args ...string) *exec.Cmd {
 }
 
 func (r restic) backUp(t *testing.T) cpuTime {
-	return r.node.measure(t, r.command(t, "backup", "data"), r.command(t, "check", "--read-data"))
+	return r.node.measure(t, r.command(t, "backup", "data", "--tag", "first"), r.command(t, "check", "--read-data"))
+}
+
+// saveChanges takes a second snapshot, without reading it back.
+func (r restic) saveChanges(t *testing.T) cpuTime {
+	return r.node.measure(t, r.command(t, "backup", "data"))
 }
 
 func (r restic) restore(t *testing.T) cpuTime {
-	args := []string{"restore", "latest", "--verify", "--target", "."}
+	args := []string{"restore", "latest", "--tag", "first", "--verify", "--target", "."}
 	if r.isSparse {
 		args = append(args, "--sparse")
 	}
