@@ -91,8 +91,9 @@ var phrase = regexp.MustCompile(`"(\\.|[^"\\])*"| \(in Go, [^()]*\)|[\w/=@-]+(\.
 // usersText matches the first label after which a message may contain its users' own words.
 var usersText = regexp.MustCompile(strings.Join([]string{
 	`\b(action|check)[- ]\S+( fails| returned no result)?: `, // an error of the site's own code
-	`exit status|\n`, // a command's output
-	`(^|paused |canceled |skipped )by |waived(: | \()`, // an operator's reason
+	`its function failed: `,                                  // the same, for a condition
+	`exit status|\n`,                                         // a command's output
+	`(^|paused |canceled |skipped )by |waived(: | \()`,       // an operator's reason
 }, "|"))
 
 // Reword returns an error's text with flags and site file keys in place of the library's names for

@@ -25,6 +25,7 @@ func TestReword(t *testing.T) {
 		"path":          {"cannot read /etc/Site.Kube", "cannot read /etc/Site.Kube"},
 		"quoted value":  {`unknown key "rebootIf"`, `unknown key "rebootIf"`},
 		"site's check":  {"check app: Spec.If is bad", "check app: Spec.If is bad"},
+		"condition":     {"its function failed: bad Spec.If", "its function failed: bad Spec.If"},
 		"output":        {"Spec.If failed:\nSpec.If", "--if failed:\nSpec.If"},
 		"stderr":        {"x: exit status 1: bad Spec.If", "x: exit status 1: bad Spec.If"},
 		"quoted words":  {`it printed "a \" Spec.If b"; set Spec.If`, `it printed "a \" Spec.If b"; set --if`},
