@@ -7,6 +7,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/internal/fakemodel/cmdline"
+	"github.com/ncnkit/lifecycle/internal/readonly"
 	"github.com/ncnkit/lifecycle/internal/stepid"
 	"github.com/ncnkit/lifecycle/internal/workload"
 	"github.com/ncnkit/lifecycle/journal"
@@ -30,9 +31,34 @@ func (c *Cluster) checkWriteInvariants(call Call) {
 	if m != nil {
 		c.checkWriteToMachine(m, call)
 	}
+	if reader := readOnlyCallerOf(call); reader != "" && !isOnProbePod(call) {
+		c.addViolation("I14", "%s must change nothing, but sends %s on %s%s", reader,
+			strings.TrimSpace(string(call.Op)+" "+call.Name), call.Host, suggestReadOnly(call))
+	}
 	if call.By.Run != "" {
 		c.checkWriteByRun(m, call)
 	}
+}
+
+// readOnlyCallerOf names the code that makes the call, or returns "" if that code may write.
+func readOnlyCallerOf(call Call) string {
+	caller := readonly.Caller(call.ctx)
+	if caller == "" && lifecycle.InDryRun(call.ctx) {
+		return "the dry run of step " + call.By.Step
+	}
+	return caller
+}
+
+// isOnProbePod reports whether the call is for a probe pod. Such a pod runs nothing, so its check
+// is recorded like any other.
+func isOnProbePod(call Call) bool { return strings.HasPrefix(call.Name, workload.ProbeNamespace+"/") }
+
+// suggestReadOnly ends a violation's text, because the fakes cannot tell what a script really does.
+func suggestReadOnly(call Call) string {
+	if call.Op != Exec {
+		return ""
+	}
+	return "; if the command only reads, set its ReadOnly"
 }
 
 // isExpectedOnOtherNodes reports whether a run may send the call to any node. Such a call does not
@@ -106,16 +132,15 @@ func (c *Cluster) checkWriteByRun(m *Machine, call Call) {
 	// The intent of the step Untaint covers the whole verification. checkNodeChange limits such a
 	// patch.
 	keepsCordon := call.Op == KubePatchNode && plan != nil && slices.Contains(plan.verificationSteps, call.By.Step)
-	// A probe pod runs nothing, so its check is recorded like any other.
-	isProbe := strings.HasPrefix(call.Name, workload.ProbeNamespace+"/")
-	if !hasOpenIntent(records, call.By.Step) && !keepsCordon && !isProbe && !isOwnCommand {
-		c.addViolation("I14", "%s %s on %s in step %s, which has no open intent in the journal", call.Op, call.Name,
-			call.Host, call.By.Step)
+	isReported := readOnlyCallerOf(call) != ""
+	if !hasOpenIntent(records, call.By.Step) && !keepsCordon && !isOnProbePod(call) && !isReported {
+		c.addViolation("I14", "%s %s on %s in step %s, which has no open intent in the journal%s", call.Op, call.Name,
+			call.Host, call.By.Step, suggestReadOnly(call))
 	}
 }
 
 // isCommandOfGoHook reports whether the call is a command that the site's own Go code has sent. The
-// cluster cannot tell whether such a command changes anything, or where it should run.
+// cluster cannot tell where such a command should run.
 func (c *Cluster) isCommandOfGoHook(call Call) bool {
 	isSentByLibrary := slices.ContainsFunc([]string{"ncn.", "csm.", "kubeadm.", "action.", "installer."},
 		func(prefix string) bool { return strings.HasPrefix(call.Name, prefix) })
