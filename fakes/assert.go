@@ -21,6 +21,7 @@ import (
 //   - Every node is disarmed: it has no pending installation or wipe, and no boot override except
 //     to its disk.
 //   - No pod is still lent to its Deployment; see [kube.Pod.IsLent].
+//   - Every [LoadBalancer] has all its hosts in its pool.
 //   - No job or run is open.
 //
 // These are not invariants, because a job that fails may leave its node cordoned on purpose. Call
@@ -57,6 +58,11 @@ func (c *Cluster) listUnfinishedWork() (problems []string) {
 	}
 	for _, pod := range c.kube.LentPods() {
 		problems = append(problems, fmt.Sprintf("the pod %s on %s is lent to its Deployment", pod.Ref(), pod.Node))
+	}
+	for _, b := range c.balancers {
+		for _, host := range b.listHosts(false) {
+			problems = append(problems, host+" is out of the pool "+b.name)
+		}
 	}
 	return slices.Concat(problems, c.describeLocks(), c.describeOpenJobs())
 }

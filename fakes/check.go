@@ -79,6 +79,11 @@ func (c *Cluster) Check() []Violation {
 		m.checkTakesNoPodsUnverified()
 		c.checkArmedNodeHasRun(m, runs)
 	}
+	for _, b := range c.balancers {
+		for _, host := range b.listHosts(true) {
+			b.auditActions(host)
+		}
+	}
 
 	hasOpenRun := map[string]bool{} // such a run may have removed its node from Kubernetes temporarily
 	for _, run := range runs {

@@ -68,6 +68,7 @@ func (m *Machine) checkMayStop(ctx context.Context, what string) {
 	}
 	m.cluster.checkMasterMayStop(m, what)
 	m.checkCephToleratesLoss(what)
+	m.checkLeftAllPools(what)
 
 	// A run of package ncn is judged by its request, in case it drains with another policy.
 	isOwnProgram := m.cluster.notePlanOfCaller(ctx) == nil

@@ -134,6 +134,7 @@ type Cluster struct {
 	iscsiClients       map[string]*iscsiClient // by xname; nil without iSCSI
 	goss               gossState
 	kubeadm            kubeadmSite
+	balancers          []*LoadBalancer
 
 	unbootable     []string                        // paths in S3 of the images that do not boot
 	bootImages     map[string]string               // path in S3 -> name in IMS

@@ -198,6 +198,7 @@ func (m *Machine) runServiceScript(name string, args []string, stdin io.Reader, 
 func (m *Machine) SetServiceEnabled(unit string, on bool) {
 	m.cluster.mu.Lock()
 	defer m.cluster.mu.Unlock()
+	m.cluster.clock.RunDueTimers()
 	if !on {
 		m.checkRunningCommand(func(ctx context.Context) { m.checkServiceMayStop(ctx, unit) })
 	}
@@ -209,6 +210,7 @@ func (m *Machine) setServiceEnabled(unit string, on bool) {
 		m.disabled = map[string]bool{}
 	}
 	m.disabled[unit] = !on
+	m.updateUnitAvailability()
 
 	if on && unit == "kubelet.service" {
 		m.hasPods = true

@@ -40,9 +40,11 @@ const dumpHeader = "REDIS"
 func (m *Machine) AddService(unit, dir string) *Service {
 	m.cluster.mu.Lock()
 	defer m.cluster.mu.Unlock()
+	m.cluster.clock.RunDueTimers()
 
 	s := &Service{machine: m, unit: withUnitSuffix(unit), dir: path.Clean(dir), isInImage: true}
 	m.services = append(m.services, s)
+	m.watchUnit(s.unit)
 	if m.up {
 		s.install()
 		_ = s.start() // A failure shows in Data.
@@ -139,6 +141,7 @@ func (s *Service) start() error {
 	s.isRunning = true
 	s.startedAt = s.machine.cluster.clock.EventTime()
 	s.data = string(data)
+	s.machine.updateUnitAvailability()
 	return nil
 }
 
@@ -147,6 +150,7 @@ func (s *Service) stop() {
 		return
 	}
 	s.isRunning = false
+	s.machine.updateUnitAvailability()
 	s.wasKilled = s.hangsOnStop
 	if !s.wasKilled && s.machine.files[s.dir] != nil {
 		s.machine.files[s.dir+"/dump.rdb"] = &File{
@@ -168,6 +172,7 @@ func (m *Machine) bootServices() {
 		}
 		_ = s.start() // A boot does not depend on them.
 	}
+	m.updateUnitAvailability()
 }
 
 // endServices ends the services with their boot. They save their data unless the power was cut.

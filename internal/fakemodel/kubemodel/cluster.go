@@ -161,6 +161,7 @@ func (c *Cluster) notifyControllers(it *item, old, rec *record) {
 	switch it.table {
 	case c.pods:
 		c.updatePodIndexes(it, old, rec)
+		c.updateAvailability(it)
 	case c.nodes:
 		c.unavailableNodes = slices.DeleteFunc(c.unavailableNodes, func(other *item) bool { return other == it })
 		if rec != nil && c.isStored(it) && isOutOfService(rec.Node) {

@@ -85,5 +85,6 @@ type machine struct {
 	isUnverified bool
 	manifests    []StaticPod // as the kubelet has last read them
 
-	hasBrokenRuntime bool // new pods stay Pending
+	hasBrokenRuntime  bool // new pods stay Pending
+	hasLostContainers bool // the kubelet has not yet reported that they have died
 }

@@ -265,6 +265,7 @@ func (c *Cluster) markNodeReady(m *machine, n *item) {
 			c.stopPodAfter(it, c.scaleByPace(podStopTime))
 		}
 	}
+	m.hasLostContainers = false
 
 	for _, w := range c.workloads {
 		w.dirty = w.dirty || w.isPerNode()

@@ -24,11 +24,12 @@ type item struct {
 	namespace, name string
 	rec             *record
 
-	workload *workload     // only for pods
-	stopTime time.Duration // how long a pod takes to end
-	started  int           // counts the starts of a pod's containers, so that an older timer does nothing
-	ended    bool          // a pod's containers have ended, but the pod has finalizers
-	joining  bool          // a Patroni member that will publish its state soon
+	workload  *workload     // only for pods
+	stopTime  time.Duration // how long a pod takes to end
+	started   int           // counts the starts of a pod's containers, so that an older timer does nothing
+	ended     bool          // a pod's containers have ended, but the pod has finalizers
+	isServing bool          // the pod counts for the availability of its workload
+	joining   bool          // a Patroni member that will publish its state soon
 
 	awaitsSandbox  bool // the runtime has failed to create a pod's sandbox
 	isImageMissing bool // the kubelet may not pull a pod's image

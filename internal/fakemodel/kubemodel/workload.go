@@ -9,6 +9,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes/memkube"
+	"github.com/ncnkit/lifecycle/internal/fakemodel/simenv"
 	"github.com/ncnkit/lifecycle/internal/fakemodel/stableid"
 	"github.com/ncnkit/lifecycle/kube"
 )
@@ -33,6 +34,9 @@ type workload struct {
 	placed int // number of used entries of On
 
 	deployment, replicaSet *item // only for a Deployment
+
+	servingPods  int
+	availability simenv.Availability
 }
 
 func (w *workload) isPerNode() bool { return w.Kind == daemonSet || w.Kind == staticPods }
