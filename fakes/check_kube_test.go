@@ -93,7 +93,8 @@ func TestCheckInAVerificationMustNotPatchItsNode(t *testing.T) {
 
 		require.NoError(t, ncn.Reboot(t.Context(), site.Host("ncn-w001")))
 
-		require.Equal(t, []string{"I14"}, violatedInvariants(cluster))
+		require.Equal(t, []string{"I14", "I14"}, violatedInvariants(cluster), "the check writes, and so does its step")
+		require.Contains(t, cluster.Check()[1].Detail, "does more than keep ncn-w001 cordoned")
 	})
 }
 

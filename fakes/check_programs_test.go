@@ -17,10 +17,11 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// runOnTwoNodes runs the command "prepare" on a master and a worker, without declaring it ReadOnly.
+// runOnTwoNodes runs the command "prepare" on a master and a worker. Only a check declares it
+// ReadOnly.
 func runOnTwoNodes(site *ncn.Site, worker string) ncn.Func {
-	return func(ctx context.Context, _ ncn.Task) error {
-		cmd := lifecycle.Command{Name: "prepare", Script: "prepare"}
+	return func(ctx context.Context, task ncn.Task) error {
+		cmd := lifecycle.Command{Name: "prepare", Script: "prepare", ReadOnly: task.Before != ""}
 		if _, err := site.Host("master1").Exec(ctx, cmd); err != nil {
 			return err
 		}
