@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"os/exec"
@@ -13,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle"
@@ -20,7 +20,6 @@ import (
 	"github.com/ncnkit/lifecycle/fakes/lab"
 	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/job"
-	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/sitefile"
 )
@@ -92,59 +91,23 @@ func (h *hardware) requireUpgradedOnce(t *testing.T) {
 	require.Empty(t, h.Check())
 }
 
-// upgradeAndDie runs the program, and kills it at the given point. There is a point before and
-// after each journal record and each change to the cluster. It reports whether the point was
-// reached.
-func (h *hardware) upgradeAndDie(t *testing.T, point int64) (isKilled bool) {
-	ctx, cancel := context.WithCancel(t.Context())
-	defer cancel()
-	process := h.Journal().Process("first")
-
-	var passed atomic.Int64
-	pass := func() error {
-		if passed.Add(1) < point {
-			return nil
-		}
-		process.Kill()
-		cancel()
-		return errors.New("killed")
-	}
-	onCall := func(c fakes.Call) error {
-		if !c.Writes {
-			return nil
-		}
-		return pass()
-	}
-	h.OnCall(onCall, onCall)
-	defer h.OnCall(nil, nil)
-	h.Journal().OnAppend(func(bool, journal.Lease, journal.Record) error { return pass() })
-	defer h.Journal().OnAppend(nil)
-
-	s := h.Site()
-	s.Journal = process
-	err := upgrade(ctx, newJobService(s), jobID, version, nodes)
-	isKilled = passed.Load() >= point
-	if !isKilled {
-		require.NoError(t, err)
-	}
-	return isKilled
-}
-
 func TestEachNodeIsFlashedOnceAcrossKills(t *testing.T) {
-	stride := level.Size[int64](29, 29, 1)
-	point := int64(1)
-	for isKilled := true; isKilled; point += stride {
-		synctest.Test(t, func(t *testing.T) {
-			cluster := newHardware(t)
-			isKilled = cluster.upgradeAndDie(t, point)
-
-			err := upgrade(t.Context(), newJobService(cluster.Site()), jobID, version, nodes)
-
-			require.NoError(t, err, "killed at point %d", point)
-			cluster.requireUpgradedOnce(t)
+	hosts := nodes[:level.Size(1, 1, len(nodes))]
+	newCluster := func(t fakes.TB) *fakes.Cluster {
+		h := addFirmware(fakes.NewCluster(t, layout))
+		t.Cleanup(func() {
+			for _, name := range hosts {
+				assert.Equal(t, 1, h.flashes[name], "flashes of %s", name)
+			}
 		})
+		return h.Cluster
 	}
-	require.Greater(t, point, int64(100), "too few points were found")
+
+	synctest.Test(t, func(t *testing.T) {
+		fakes.AssertSurvivesKills(t, newCluster, func(ctx context.Context, s *ncn.Site) error {
+			return upgrade(ctx, newJobService(s), jobID, version, hosts)
+		})
+	})
 }
 
 func TestFailedCheckKeepsTheCordonAndHaltsTheJob(t *testing.T) {
