@@ -24,7 +24,9 @@
 //   - Inject a fault into the calls that a [Match] selects: [Cluster.Fail], [Cluster.Slow],
 //     [Cluster.Hang], [Cluster.LoseReply], [Cluster.Ignore], [Cluster.DelayEffect],
 //     [Cluster.ServeStale], [Cluster.MisreportPower] and [Cluster.Crash].
-//   - Kill or pause your program at a call: [Cluster.OnCall].
+//   - Kill your program at each step: [AssertSurvivesKills]. Pause it at a call: [Cluster.OnCall].
+//   - Watch your applications: [Cluster.AssertNoDowntime], [Cluster.AddLoadBalancer] and
+//     [Cluster.RegisterSecret].
 //   - Simulate your own commands and scripts: [Cluster.HandleCommand].
 //   - Simulate your own installer: [Layout].Kubeadm with [Cluster.SetBuildFlag], or
 //     [Cluster.ServeBoot].
