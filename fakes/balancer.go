@@ -12,7 +12,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// The operations of a [LoadBalancer]. Call.Name is the name of its pool.
+// The operations of [LoadBalancer.Remove] and [LoadBalancer.Add]. Call.Name is the pool's name.
 const (
 	BalancerRemove Op = "balancer.remove"
 	BalancerAdd    Op = "balancer.add"
@@ -90,31 +90,39 @@ func (b *LoadBalancer) HandleAdd(_ *Machine, args []string, _ io.Reader, _, _ io
 	return b.handle(BalancerAdd, args)
 }
 
+// handle bypasses hooks and faults, which have already applied to the command.
 func (b *LoadBalancer) handle(op Op, args []string) error {
 	if len(args) == 0 {
 		return lifecycle.Invalid.Errorf("the command for the pool %s needs a host as its first argument", b.name)
 	}
-	return b.call(context.Background(), op, args[0])
+
+	b.cluster.mu.Lock()
+	defer b.cluster.mu.Unlock()
+	b.cluster.clock.RunDueTimers()
+	return b.apply(context.Background(), op, args[0])
 }
 
 func (b *LoadBalancer) call(ctx context.Context, op Op, host string) error {
-	return b.cluster.runCallUnderLock(ctx, Call{Op: op, Host: host, Name: b.name, Writes: true}, func(*Call) error {
-		isMember, isKnown := b.inPool[host]
-		if !isKnown {
-			return lifecycle.Wrap(lifecycle.NotFound.Errorf("the pool %s has no such host", b.name), host)
-		}
+	call := Call{Op: op, Host: host, Name: b.name, Writes: true}
+	return b.cluster.runCallUnderLock(ctx, call, func(*Call) error { return b.apply(ctx, op, host) })
+}
 
-		joins := op == BalancerAdd
-		switch m := b.cluster.machines[host]; {
-		case joins == isMember, allowsUnsafe(ctx):
-		case joins:
-			b.checkMayRejoin(m)
-		default:
-			b.checkMayLeave(m)
-		}
-		b.setMember(host, joins)
-		return nil
-	})
+func (b *LoadBalancer) apply(ctx context.Context, op Op, host string) error {
+	isMember, isKnown := b.inPool[host]
+	if !isKnown {
+		return lifecycle.Wrap(lifecycle.NotFound.Errorf("the pool %s has no such host", b.name), host)
+	}
+
+	joins := op == BalancerAdd
+	switch m := b.cluster.machines[host]; {
+	case joins == isMember, allowsUnsafe(ctx):
+	case joins:
+		b.checkMayRejoin(m)
+	default:
+		b.checkMayLeave(m)
+	}
+	b.setMember(host, joins)
+	return nil
 }
 
 func (b *LoadBalancer) setMember(host string, isMember bool) {

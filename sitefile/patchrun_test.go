@@ -22,9 +22,9 @@ import (
 	"github.com/ncnkit/lifecycle/sitefile"
 )
 
-// patchWebServer loads a version of examples/patch-run/site.yaml, and runs the actions on a web
-// server that has an update. It returns the commands of all actions, in order.
-func patchWebServer(t *testing.T, path string, actions ...ncn.Use) (commands []string) {
+// runOnExampleSite loads a version of examples/patch-run/site.yaml, and connects it to a fake
+// cluster. The databases are host1 and host2, and the web servers host3 to host5.
+func runOnExampleSite(t *testing.T, path string, test func(*testing.T, *fakes.Cluster, *ncn.Site)) {
 	text, err := os.ReadFile(path)
 	require.NoError(t, err)
 	key, err := x509.MarshalPKCS8PrivateKey(ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)))
@@ -47,9 +47,18 @@ func patchWebServer(t *testing.T, path string, actions ...ncn.Use) (commands []s
 		defer func() { _ = file.Close() }()
 
 		cluster := fakes.NewCluster(t, fakes.Layout{Standalone: 5, NoBMC: true})
-		cluster.Machine("host3").SetUpdates(fakes.Updates{Pending: []string{"openssl"}})
 		site, fake := file.NCN, cluster.Site()
 		site.Exec, site.Journal, site.LockFile = fake.Exec, fake.Journal, fake.LockFile
+		site.ControllerExec = fake.ControllerExec
+		test(t, cluster, site)
+	})
+}
+
+// patchWebServer runs the actions on a web server that has an update. It returns the commands of
+// all actions, in order.
+func patchWebServer(t *testing.T, path string, actions ...ncn.Use) (commands []string) {
+	runOnExampleSite(t, path, func(t *testing.T, cluster *fakes.Cluster, site *ncn.Site) {
+		cluster.Machine("host3").SetUpdates(fakes.Updates{Pending: []string{"openssl"}})
 		record := func(name string) {
 			if action, ok := strings.CutPrefix(name, "action."); ok {
 				commands = append(commands, action)
@@ -87,4 +96,76 @@ func TestSiteFileWithItsOwnPatchAndDownload(t *testing.T) {
 	commands := patchWebServer(t, "testdata/own-patch.yaml", ncn.Use{Name: "download"}, ncn.Use{Name: "patch"})
 
 	require.Equal(t, []string{"silence", "lb-leave", "download", "patch", "lb-join", "silence.ended"}, commands)
+}
+
+// addExampleBalancer handles the example's scripts. The web servers are in the pool.
+func addExampleBalancer(cluster *fakes.Cluster) *fakes.LoadBalancer {
+	lb := cluster.AddLoadBalancer("web", "host3", "host4", "host5")
+	cluster.HandleCommand("action.lb-leave", lb.HandleRemove)
+	cluster.HandleCommand("action.lb-join", lb.HandleAdd)
+
+	for name, holds := range map[string]func(host string) bool{
+		"check.lb-can-leave":   func(host string) bool { return !slices.Equal(lb.Members(), []string{host}) },
+		"check.lb-is-idle":     func(host string) bool { return !slices.Contains(lb.Members(), host) },
+		"check.lb-is-up":       func(host string) bool { return slices.Contains(lb.Members(), host) },
+		"check.no-freeze":      nil,
+		"check.no-alerts":      nil,
+		"action.silence":       nil,
+		"action.silence.ended": nil,
+	} {
+		cluster.HandleCommand(name, func(m *fakes.Machine, _ []string, _ io.Reader, _, _ io.Writer) error {
+			if holds != nil && !holds(m.Name()) {
+				return &lifecycle.ExitError{Status: 1}
+			}
+			return nil
+		})
+	}
+	return lb
+}
+
+func TestExampleDrivesTheLoadBalancerCorrectly(t *testing.T) {
+	const example = "../examples/patch-run/site.yaml"
+	spec := ncn.Spec{
+		Op: ncn.OpMaintain, Hosts: []string{"host1", "host2", "host3", "host4", "host5"},
+		Actions: []ncn.Use{{Name: ncn.Patch}}, RebootIf: "reboot-required",
+	}
+
+	t.Run("healthy hosts", func(t *testing.T) {
+		runOnExampleSite(t, example, func(t *testing.T, cluster *fakes.Cluster, site *ncn.Site) {
+			addExampleBalancer(cluster)
+			for _, host := range []string{"host1", "host3"} {
+				cluster.Machine(host).SetUpdates(fakes.Updates{Pending: []string{"linux"}, NeedsReboot: true})
+			}
+			cluster.Machine("host4").SetUpdates(fakes.Updates{Pending: []string{"openssl"}})
+
+			require.NoError(t, job.New(site.Journal, ncn.Kind(site)).Run(t.Context(), spec))
+
+			cluster.AssertInService(t)
+			require.Equal(t, 2, cluster.Machine("host3").BootCount())
+			require.Empty(t, cluster.Machine("host4").Updates().Pending)
+		})
+	})
+
+	t.Run("a web server breaks, and is repaired", func(t *testing.T) {
+		runOnExampleSite(t, example, func(t *testing.T, cluster *fakes.Cluster, site *ncn.Site) {
+			lb := addExampleBalancer(cluster)
+			web := cluster.Machine("host3")
+			web.SetUpdates(fakes.Updates{Pending: []string{"linux"}, NeedsReboot: true})
+			web.SetUnit("nginx.service", fakes.Unit{})
+			cluster.OnCall(nil, func(call fakes.Call) error {
+				if call.Name == "action.patch.install" {
+					web.SetUnit("nginx.service", fakes.Unit{Fails: true})
+				}
+				return nil
+			})
+			jobs := job.New(site.Journal, ncn.Kind(site))
+
+			require.ErrorContains(t, jobs.Run(t.Context(), spec, job.WithID("patch")), "nginx")
+			require.Equal(t, []string{"host4", "host5"}, lb.Members())
+
+			web.SetUnit("nginx.service", fakes.Unit{})
+			require.NoError(t, jobs.Run(t.Context(), spec, job.WithID("patch")))
+			cluster.AssertInService(t)
+		})
+	})
 }
