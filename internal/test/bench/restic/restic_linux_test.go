@@ -25,7 +25,7 @@ type row struct {
 	write    func(t *testing.T, dir string)
 	damage   func(t *testing.T, dir string)
 	isSparse bool
-	// hasChanges marks a restore over files. ncnctl saves them first, which takes restic another backup.
+	// hasChanges marks a restore over files. ncnctl saves them first, so restic backs up again.
 	hasChanges bool
 }
 
