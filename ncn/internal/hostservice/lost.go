@@ -9,11 +9,19 @@ import (
 )
 
 // checkNothingIsLost returns a Precondition error if a running service has been removed without a
-// successor, or if an installed unit has been disabled.
+// successor, if a mount has been removed, or if an installed unit has been disabled.
 func (s Sample) checkNothingIsLost() error {
 	for _, name := range s.baseline.Running {
 		if isService(name) && s.units[name].isRemoved() && !s.hasSuccessor(name) {
 			return lifecycle.Precondition.Errorf("%s ran before, but has been removed; install it again", name)
+		}
+	}
+
+	// A service whose mount is gone would start on an empty directory, and look healthy.
+	for _, name := range s.baseline.Active {
+		if strings.HasSuffix(name, ".mount") && s.units[name].isRemoved() && !packageMount.MatchString(name) {
+			return lifecycle.Precondition.Errorf("%s was mounted before, but has been removed; "+
+				"add it to /etc/fstab again", name)
 		}
 	}
 
@@ -41,6 +49,9 @@ func (s Sample) hasSuccessor(removed string) bool {
 
 var (
 	versionOrSuffix = regexp.MustCompile(`-?\d[\d.]*\d|-?\d|\.\w+$`)
+	// packageMount matches the mounts that come and go with packages and keep no data: the kernel's
+	// file systems, and those of snaps, which have one for each revision.
+	packageMount = regexp.MustCompile(`^((var-lib-snapd-)?snap|dev|proc|run|sys)-|^(tmp|var-lib-nfs-rpc_pipefs)\.`)
 	// timeDaemon matches services that replace each other, not all of which declare the conflict.
 	timeDaemon = regexp.MustCompile(`^(chronyd?|(open)?ntp(d|sec)?|systemd-timesyncd)\.service$`)
 )
