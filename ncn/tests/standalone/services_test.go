@@ -106,6 +106,62 @@ func TestLaterRunsUseTheFirstBaseline(t *testing.T) {
 	}
 }
 
+// breakAndUnlockByForce leaves host1 out of its load balancer, with a broken service and no lock.
+func breakAndUnlockByForce(f *rig.Fixture, damage func()) {
+	rig.RequireFailedCheck(f.T, f.Reboot("host1", addUpdate(f, damage)), "services")
+	require.NoError(f.T, ncn.Unlock(f.T.Context(), f.Site.Host("host1"), ncn.Force("no time today")))
+	require.Empty(f.T, f.MaintenanceLocks())
+}
+
+func TestBrokenHostStaysOutAfterAForcedUnlock(t *testing.T) {
+	tests := map[string]func(context.Context, *rig.Fixture) error{
+		"a reboot": func(_ context.Context, f *rig.Fixture) error { return f.Reboot("host1") },
+		"a maintenance": func(ctx context.Context, f *rig.Fixture) error {
+			other := f.AddAction("other", ncn.Drained, func(context.Context, ncn.Task) error { return nil })
+			return ncn.Maintain(ctx, f.Site.Host("host1"), other)
+		},
+		"a reboot after two more forced unlocks": func(ctx context.Context, f *rig.Fixture) error {
+			rig.RequireFailedCheck(f.T, f.Reboot("host1"), "services")
+			for range 2 {
+				require.NoError(f.T, ncn.Unlock(ctx, f.Site.Host("host1"), ncn.Force("still no time")))
+			}
+			return f.Reboot("host1")
+		},
+	}
+
+	for name, run := range tests {
+		rig.Subtest(t, name, sshOnly(1), func(t *testing.T, f *rig.Fixture) {
+			lb := addBalancer(f.Site)
+			breakAndUnlockByForce(f, addRedis(f, "host1").damage)
+
+			rig.RequireFailedCheck(t, run(t.Context(), f), "services")
+
+			require.True(t, lb.out["host1"])
+		})
+	}
+}
+
+func TestBaselineOfAForcedUnlockEndsWhenTheHostReturns(t *testing.T) {
+	for _, way := range []string{"repaired", "waived"} {
+		rig.Subtest(t, way, sshOnly(1), func(t *testing.T, f *rig.Fixture) {
+			lb := addBalancer(f.Site)
+			service := addRedis(f, "host1")
+			breakAndUnlockByForce(f, service.damage)
+
+			if way == "repaired" {
+				service.repair()
+				require.NoError(t, f.Reboot("host1"))
+				service.damage()
+			} else {
+				require.NoError(t, f.Reboot("host1", ncn.Waive("services", "Redis has moved")))
+			}
+
+			require.NoError(t, f.Reboot("host1"), "Redis is now an old failure")
+			requireAllInService(t, f, lb)
+		})
+	}
+}
+
 func TestResumedRunKeepsItsBaseline(t *testing.T) {
 	for _, step := range []string{"record-services", "reboot", "check-services", "return-to-service"} {
 		rig.Subtest(t, "after "+step, sshOnly(1), func(t *testing.T, f *rig.Fixture) {
