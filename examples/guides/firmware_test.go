@@ -43,9 +43,12 @@ func (u biosUpdate) isOutdated(ctx context.Context, t ncn.Task) (bool, error) {
 	return running != u.version, err
 }
 
-func newBIOSSpec(s *ncn.Site, u biosUpdate, nodes ...string) ncn.Spec {
+func registerBIOSUpdate(s *ncn.Site, u biosUpdate) { // once, before the first job
 	s.Actions = append(s.Actions, ncn.Action{Name: "bios", Phase: ncn.Drained, Applies: ncn.OnRequest, Do: u})
 	s.Conditions = append(s.Conditions, ncn.Condition{Name: "old-bios", Run: u.isOutdated})
+}
+
+func newBIOSSpec(nodes ...string) ncn.Spec {
 	return ncn.Spec{Op: ncn.OpMaintain, Hosts: nodes, Actions: []ncn.Use{{Name: "bios"}}, RebootIf: "old-bios"}
 }
 
@@ -96,7 +99,8 @@ func TestBIOSUpdateDoesOnlyWhatEachNodeNeeds(t *testing.T) {
 				bios := newFakeBIOS(t)
 				cluster := bios.cluster
 				site := cluster.Site()
-				spec := newBIOSSpec(site, biosUpdate{bios, "2.1"}, "worker1", "worker2", "worker3")
+				registerBIOSUpdate(site, biosUpdate{bios, "2.1"})
+				spec := newBIOSSpec("worker1", "worker2", "worker3")
 				if op == ncn.OpReboot {
 					spec.Op, spec.RebootIf, spec.If = op, "", "old-bios"
 				}

@@ -281,12 +281,12 @@ func TestRetriesReinstallOnce(t *testing.T) {
 
 func TestFailedBackupErasesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := fakes.NewCluster(t, fakes.Layout{Workers: 3})
+		cluster := fakes.NewCluster(t, fakes.Layout{Kubeadm: true, Masters: 1, Workers: 3})
 		cluster.Fail(fakes.Exec.Command("ncn.backup"), lifecycle.Denied)
 
-		err := rebuildOnce(t.Context(), cluster.Site(), "ncn-w001", "ticket-1")
+		err := rebuildOnce(t.Context(), cluster.Site(), "worker1", "ticket-1")
 
 		require.ErrorIs(t, err, lifecycle.Denied)
-		require.Equal(t, 1, cluster.Machine("ncn-w001").Generation(), "not reinstalled")
+		require.Equal(t, 1, cluster.Machine("worker1").Generation(), "not reinstalled")
 	})
 }

@@ -92,7 +92,7 @@ func (h *hardware) requireUpgradedOnce(t *testing.T) {
 }
 
 func TestEachNodeIsFlashedOnceAcrossKills(t *testing.T) {
-	hosts := nodes[:level.Size(1, 1, len(nodes))]
+	hosts := nodes[:level.Size(1, 2, len(nodes))]
 	newCluster := func(t fakes.TB) *fakes.Cluster {
 		h := addFirmware(fakes.NewCluster(t, layout))
 		t.Cleanup(func() {
