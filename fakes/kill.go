@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -21,6 +22,9 @@ import (
 // every node must have been booted and reinstalled as often as without the kill. If that run left
 // the cluster in service, so must this one. The only accepted error is
 // [lifecycle.ErrNeedsAttention], with which a job refuses to repeat a one-shot step.
+//
+// If a node is down or about to go down at the kill, the second call comes after the time of a
+// boot. Otherwise, a repeated reboot would merge with the first one.
 //
 // newCluster is called for one cluster at a time, and should pass its argument to [NewCluster]. To
 // add assertions for each cluster, register them with that argument's Cleanup. Each call of program
@@ -62,12 +66,35 @@ type killTest struct {
 
 type bootCounts struct{ boots, installations int }
 
+// countBoots counts a reboot from its beginning, because a program need not wait for its end.
 func countBoots(c *Cluster) map[string]bootCounts {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.clock.RunDueTimers()
+
 	counts := map[string]bootCounts{}
-	for _, m := range c.Machines() {
-		counts[m.Name()] = bootCounts{boots: m.BootCount() - 1, installations: m.Generation() - 1}
+	for name, m := range c.machines {
+		count := bootCounts{boots: m.bootCount, installations: m.generation - 1}
+		if m.isServing() {
+			count.boots--
+		}
+		counts[name] = count
 	}
 	return counts
+}
+
+// timeToFinishReboots returns how long a reboot takes at most, or 0 if none can be under way.
+func timeToFinishReboots(c *Cluster) time.Duration {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.clock.RunDueTimers()
+
+	for _, m := range c.machines {
+		if !m.isServing() {
+			return c.layout.PowerDelay + powerCycleOffTime + c.layout.POST + c.layout.Boot
+		}
+	}
+	return 0
 }
 
 // runRound calls run with a new cluster, and reports whether the round has passed.
@@ -121,6 +148,7 @@ func (k *killTest) killAndRepeat(r *killRound, step killPoint) {
 		return
 	}
 
+	time.Sleep(timeToFinishReboots(r.cluster))
 	err = newProcess(r.cluster, killPoint{}).run(k.program)
 	if err != nil && !errors.Is(err, lifecycle.ErrNeedsAttention) {
 		r.Errorf("the program fails: %v", err)

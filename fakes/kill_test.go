@@ -71,9 +71,20 @@ func restartInStep(effect lifecycle.Effect) entryPoint {
 	}
 }
 
+// sendRestart reboots host1, and returns while the host is still up.
+func sendRestart(ctx context.Context, s *ncn.Site) error {
+	_, err := s.Host("host1").Exec(ctx, lifecycle.Command{Name: "restart", Script: "reboot"})
+	return err
+}
+
+func powerCycleHost(opts ...ncn.Option) entryPoint {
+	return func(ctx context.Context, s *ncn.Site) error { return ncn.PowerCycle(ctx, s.Host("host1"), opts...) }
+}
+
 func TestProgramsThatSurviveKills(t *testing.T) {
 	tests := map[string]entryPoint{
-		"a reboot": rebootHost,
+		"a reboot":      rebootHost,
+		"a power cycle": powerCycleHost(ncn.WithID("ticket")),
 		"a one-shot step, which needs an operator": restartInStep(lifecycle.OneShot),
 	}
 	for name, program := range tests {
@@ -108,6 +119,24 @@ func TestKillsReportABrokenProgram(t *testing.T) {
 		"an idempotent step that is not": {
 			restartInStep(lifecycle.Idempotent),
 			`^killed at step action-restart on host1, and started again: host1 was rebooted twice, but once`,
+		},
+		"an action that does not wait for its reboot": {
+			func(ctx context.Context, s *ncn.Site) error {
+				restart := ncn.Func(func(ctx context.Context, _ ncn.Task) error { return sendRestart(ctx, s) })
+				s.Actions = []ncn.Action{{Name: "restart", Phase: ncn.Drained, Applies: ncn.Always, Do: restart}}
+				return ncn.Maintain(ctx, s.Host("host1"), ncn.WithID("ticket"))
+			},
+			`^killed at step action-restart on host1, and started again: host1 was rebooted twice, but once`,
+		},
+		"a forced power cycle without a job ID": {
+			powerCycleHost(ncn.Force("it hangs")),
+			`^killed after its last step .*: host1 was rebooted twice, but once`,
+		},
+		"a reboot after the job": {
+			func(ctx context.Context, s *ncn.Site) error {
+				return errors.Join(rebootHost(ctx, s), sendRestart(ctx, s))
+			},
+			`^killed after its last step .*: host1 was rebooted 3 times, but twice`,
 		},
 		"refuses to start while a job is open": {
 			func(ctx context.Context, s *ncn.Site) error {
