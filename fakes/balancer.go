@@ -21,10 +21,13 @@ const (
 // LoadBalancer is one pool of a load balancer, for your actions to drive. A program violates I25
 // if:
 //
-//   - a host in the pool gets an [ncn.Drained] action, or is stopped as [Cluster.Check] defines it;
+//   - a host in the pool gets an [ncn.Drained] action, or is rebooted or turned off;
 //   - a host that a job has changed or restarted rejoins before its [ncn.Return] checks have
 //     passed, unless they are waived or the host was unlocked by force;
 //   - the last host that is up leaves the pool.
+//
+// A power operation has no checks, so after that alone the host only has to be up. The pool does
+// not know which unit serves its traffic, and so ignores stopped units.
 //
 // A correct program removes a host in an [ncn.BeforeDisruption] action, and adds it in an
 // [ncn.Returned] action. [Cluster.AssertInService] reports a host that is still out of the pool.
@@ -200,24 +203,34 @@ func (b *LoadBalancer) checkMayRejoin(m *Machine) {
 }
 
 // listMissingSinceLastChange returns the actions and checks that a node still needs after the last
-// run that has changed it. That run may verify the node itself, or any later one.
-func (c *Cluster) listMissingSinceLastChange(host string) (missing []string) {
+// run that has changed it. A run without checks, such as a power cycle, does not replace the run
+// before it.
+func (c *Cluster) listMissingSinceLastChange(host string) []string {
 	runs := c.loadNodeRuns(host)
-	changer := -1
 	for i, run := range runs {
 		runs[i].records = slices.DeleteFunc(slices.Clone(run.records), run.isFinalStep)
-		if c.lastChangeOf(runs[i]) > 0 {
-			changer = i
-		}
-	}
-	if changer < 0 {
-		return nil
 	}
 
-	for last := changer; last < len(runs); last++ {
-		isForced := parseStopRequest(runs[last].records[0].Plan.Args).Force != ""
-		isUnlocked := runs[last].Kind == "ncn.unlock" && runs[last].State == lifecycle.StateDone
-		missing = c.listMissingVerifications(runs[changer : last+1])
+	isReturnCheck := func(h siteHook) bool { return h.Before == ncn.Return }
+	for i, run := range slices.Backward(runs) {
+		if c.lastChangeOf(run) == 0 {
+			continue
+		}
+		missing := c.listMissingAfterChange(runs[i:])
+		if len(missing) > 0 || slices.ContainsFunc(run.facts.PlatformChecks, isReturnCheck) {
+			return missing
+		}
+	}
+	return nil
+}
+
+// listMissingAfterChange returns what a node still needs after the first of the runs has changed
+// it. That run may verify the node itself, or any later one.
+func (c *Cluster) listMissingAfterChange(runs []nodeRun) (missing []string) {
+	for i, run := range runs {
+		isForced := parseStopRequest(run.records[0].Plan.Args).Force != ""
+		isUnlocked := run.Kind == "ncn.unlock" && run.State == lifecycle.StateDone
+		missing = c.listMissingVerifications(runs[:i+1])
 		if len(missing) == 0 || isForced && isUnlocked {
 			return nil
 		}

@@ -124,6 +124,16 @@ func TestLoadBalancerReportsMistakes(t *testing.T) {
 			},
 			"host1 was changed, and rejoins the pool web although .*sensor",
 		},
+		"rejoins after a failed job and a power cycle": {
+			func(t *testing.T, _ *fakes.Cluster, site *ncn.Site, lb *fakes.LoadBalancer) {
+				site.Actions, site.Checks = []ncn.Action{leave(lb)}, []ncn.Check{redSensor}
+				require.Error(t, ncn.Reboot(t.Context(), site.Host("host1")))
+				require.NoError(t, ncn.PowerCycle(t.Context(), site.Host("host1"), ncn.Force("it may help")))
+				time.Sleep(time.Hour)
+				require.NoError(t, lb.Add(t.Context(), "host1"))
+			},
+			"host1 was changed, and rejoins the pool web although .*sensor",
+		},
 		"rejoins while it is down": {
 			func(t *testing.T, c *fakes.Cluster, _ *ncn.Site, lb *fakes.LoadBalancer) {
 				require.NoError(t, lb.Remove(t.Context(), "host1"))
@@ -230,6 +240,14 @@ func TestLoadBalancerAcceptsCorrectPrograms(t *testing.T) {
 				return nil
 			})
 			require.NoError(t, ncn.Maintain(t.Context(), f.Site.Host(host), fix))
+		},
+		"repair by a power cycle": func(t *testing.T, f *rig.Fixture, host string) {
+			repair := f.AddFailingCheck(ncn.Return, host)
+			require.Error(t, f.Reboot(host))
+			require.NoError(t, ncn.PowerCycle(t.Context(), f.Site.Host(host), ncn.Force("it may help")))
+			time.Sleep(time.Hour)
+			repair()
+			require.NoError(t, ncn.Unlock(t.Context(), f.Site.Host(host)))
 		},
 		"unlock with a waived check": func(t *testing.T, f *rig.Fixture, host string) {
 			f.AddFailingCheck(ncn.Return, host)
