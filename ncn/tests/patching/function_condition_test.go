@@ -2,6 +2,7 @@ package patching_test
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"testing"
@@ -137,6 +138,26 @@ func TestFunctionGetsItsTaskBeforeAndAfterTheReboot(t *testing.T) {
 			require.Equal(t, []string{jobID, jobID}, jobs[len(jobs)-2:])
 		})
 	}
+}
+
+// A timer also evaluates the condition outside a job, before it unlocks a node that has failed.
+func TestFunctionGetsTheSameNumbersFromATimerAsFromAJob(t *testing.T) {
+	rig.Run(t, twoHosts, func(t *testing.T, f *rig.Fixture) {
+		p := newFirmwareRun(f, "host1")
+		p.makeConditionalReboot()
+		p.spec.Actions[0].Params = map[string]any{"build": 42}
+		p.setCondition(func(_ context.Context, task ncn.Task) (bool, error) {
+			return task.Spec.Actions[0].Params["build"] == json.Number("42"), nil
+		})
+		timer := ncn.Timer{Site: f.Site, Spec: p.spec}
+		_, err := timer.Run(t.Context())
+		require.ErrorContains(t, err, "still holds after the reboot")
+
+		_, err = timer.Run(t.Context())
+
+		require.ErrorAs(t, err, new(*ncn.TimerBlockedError))
+		require.Equal(t, 2, f.Machine("host1").BootCount(), "a reboot that has not helped is not repeated")
+	})
 }
 
 func TestErrorOfAFunctionIsNeitherYesNorNo(t *testing.T) {
