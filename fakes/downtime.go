@@ -1,6 +1,7 @@
 package fakes
 
 import (
+	"strings"
 	"time"
 
 	"github.com/ncnkit/lifecycle/internal/fakemodel/simenv"
@@ -26,10 +27,11 @@ func (c *Cluster) AssertNoDowntime(tb TB, namespace, name string) {
 
 // Downtime returns how long a unit of [Machine.SetUnit] or [Machine.AddService] has not been
 // active, in total. That includes the time in which the machine is off, rebooting or wiped, or
-// [Machine.SetServiceEnabled] has stopped the unit. The suffix ".service" is optional.
+// [Machine.SetServiceEnabled] or, in the lab, systemctl has stopped the unit. The suffix ".service"
+// is optional.
 //
-// The rules of [Cluster.Downtime] apply. A restart by SetUnit and the crashes of
-// [Unit].CrashInterval are instantaneous outages.
+// The rules of [Cluster.Downtime] apply. A restart by SetUnit or systemctl, and the crashes of
+// [Unit].CrashInterval, are instantaneous outages.
 func (m *Machine) Downtime(tb TB, unit string) time.Duration {
 	tb.Helper()
 	return m.measureUnit(unit).total(tb)
@@ -94,9 +96,7 @@ func (m *Machine) measureUnit(name string) measurement {
 	defer m.cluster.mu.Unlock()
 	m.cluster.clock.RunDueTimers()
 
-	if m.unitAvailability[name] == nil && m.unitAvailability[withUnitSuffix(name)] != nil {
-		name = withUnitSuffix(name)
-	}
+	name = m.resolveUnitName(name)
 	subject := name + " on " + m.node.Name
 	availability := m.unitAvailability[name]
 	if availability == nil {
@@ -110,6 +110,34 @@ func (m *Machine) measureUnit(name string) measurement {
 	return result
 }
 
+// resolveUnitName returns the name under which the test has added a unit, because systemctl takes
+// "nginx" for "nginx.service" (systemctl(1), "Parameter Syntax"). It returns other names unchanged.
+func (m *Machine) resolveUnitName(name string) string {
+	for _, known := range []string{withUnitSuffix(name), strings.TrimSuffix(name, ".service")} {
+		if m.unitAvailability[known] != nil {
+			return known
+		}
+	}
+	return name
+}
+
+// NoteUnitCommand counts the downtime from "systemctl start", "stop" or "restart". These commands
+// have no other effect.
+func (m machineInternals) NoteUnitCommand(verb, unit string) {
+	m.cluster.mu.Lock()
+	defer m.cluster.mu.Unlock()
+	m.cluster.clock.RunDueTimers()
+
+	unit = m.resolveUnitName(unit)
+	if m.stoppedUnits == nil {
+		m.stoppedUnits = map[string]bool{}
+	}
+	m.stoppedUnits[unit] = verb != "start"
+	m.updateUnitAvailability()
+	m.stoppedUnits[unit] = verb == "stop"
+	m.updateUnitAvailability()
+}
+
 // watchUnit starts to measure a unit's downtime. An installed unit is about to be restarted.
 func (m *Machine) watchUnit(name string) {
 	if m.unitAvailability == nil {
@@ -118,6 +146,7 @@ func (m *Machine) watchUnit(name string) {
 	if m.unitAvailability[name] == nil {
 		m.unitAvailability[name] = &simenv.Availability{}
 	}
+	delete(m.stoppedUnits, name)
 	m.unitAvailability[name].Set(false, m.cluster.clock.EventTime())
 }
 
@@ -132,7 +161,8 @@ func (m *Machine) updateUnitAvailability() {
 	for name, availability := range m.unitAvailability {
 		state, isInstalled := states[name]
 		isActive := isInstalled && state.subState != "dead" && state.subState != "failed"
-		availability.Set(hasSystem && isActive && !m.disabled[name], m.cluster.clock.EventTime())
+		isStopped := m.disabled[name] || m.stoppedUnits[name]
+		availability.Set(hasSystem && isActive && !isStopped, m.cluster.clock.EventTime())
 	}
 }
 

@@ -93,13 +93,16 @@ func TestDowntimeOfAUnit(t *testing.T) {
 		change func(*fakes.Machine)
 		want   time.Duration
 	}{
-		"nothing":      {func(*fakes.Machine) {}, 0},
-		"another unit": {func(m *fakes.Machine) { m.SetUnit("cron.service", fakes.Unit{Fails: true}) }, 0},
-		"reboot":       {(*fakes.Machine).Reboot, 2 * time.Minute},
-		"power loss":   {(*fakes.Machine).Crash, time.Hour},
-		"restart":      {func(m *fakes.Machine) { m.SetUnit(nginx, fakes.Unit{}) }, time.Nanosecond},
-		"failure":      {func(m *fakes.Machine) { m.SetUnit(nginx, fakes.Unit{Fails: true}) }, time.Hour},
-		"removal":      {func(m *fakes.Machine) { m.RemoveUnit(nginx) }, time.Hour},
+		"nothing":                    {func(*fakes.Machine) {}, 0},
+		"another unit":               {func(m *fakes.Machine) { m.SetUnit("cron.service", fakes.Unit{Fails: true}) }, 0},
+		"reboot":                     {(*fakes.Machine).Reboot, 2 * time.Minute},
+		"power loss":                 {(*fakes.Machine).Crash, time.Hour},
+		"restart":                    {func(m *fakes.Machine) { m.SetUnit(nginx, fakes.Unit{}) }, time.Nanosecond},
+		"failure":                    {func(m *fakes.Machine) { m.SetUnit(nginx, fakes.Unit{Fails: true}) }, time.Hour},
+		"removal":                    {func(m *fakes.Machine) { m.RemoveUnit(nginx) }, time.Hour},
+		"stop without the suffix":    {func(m *fakes.Machine) { m.SetServiceEnabled("nginx", false) }, time.Hour},
+		"restart without the suffix": {func(m *fakes.Machine) { m.SetUnit("nginx", fakes.Unit{}) }, time.Nanosecond},
+		"removal without the suffix": {func(m *fakes.Machine) { m.RemoveUnit("nginx") }, time.Hour},
 		"two stops": {
 			func(m *fakes.Machine) {
 				for range 2 {

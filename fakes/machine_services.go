@@ -199,6 +199,8 @@ func (m *Machine) SetServiceEnabled(unit string, on bool) {
 	m.cluster.mu.Lock()
 	defer m.cluster.mu.Unlock()
 	m.cluster.clock.RunDueTimers()
+
+	unit = m.resolveUnitName(unit)
 	if !on {
 		m.checkRunningCommand(func(ctx context.Context) { m.checkServiceMayStop(ctx, unit) })
 	}
@@ -210,6 +212,7 @@ func (m *Machine) setServiceEnabled(unit string, on bool) {
 		m.disabled = map[string]bool{}
 	}
 	m.disabled[unit] = !on
+	delete(m.stoppedUnits, unit)
 	m.updateUnitAvailability()
 
 	if on && unit == "kubelet.service" {
@@ -242,7 +245,7 @@ func (m *Machine) hasEtcdUnit() bool {
 func (m *Machine) ServiceEnabled(unit string) bool {
 	m.cluster.mu.Lock()
 	defer m.cluster.mu.Unlock()
-	return !m.disabled[unit]
+	return !m.disabled[m.resolveUnitName(unit)]
 }
 
 // addAuthorizedKey simulates authorize.sh.

@@ -43,8 +43,12 @@ func runSystemctl(inv *invocation) int {
 		inv.sh.system.CheckServiceStopCommand(inv.args[2])
 		inv.sh.machine.SetServiceEnabled(inv.args[2], false)
 
-	case inv.argsEqual("daemon-reload"), inv.argsStartWith("is-enabled", "--quiet"),
-		inv.argsStartWith("start"), inv.argsStartWith("stop"), inv.argsStartWith("restart"):
+	case inv.argsStartWith("start"), inv.argsStartWith("stop"), inv.argsStartWith("restart"):
+		for _, unit := range inv.args[1:] { // An option matches no unit.
+			inv.sh.system.NoteUnitCommand(inv.args[0], unit)
+		}
+
+	case inv.argsEqual("daemon-reload"), inv.argsStartWith("is-enabled", "--quiet"):
 	// These succeed without a simulated effect.
 	default:
 		return inv.failUnsupportedArgs()

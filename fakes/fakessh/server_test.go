@@ -399,3 +399,38 @@ func TestShutdownOfAnUndrainedNodeIsReported(t *testing.T) {
 		})
 	}
 }
+
+func TestSystemctlCausesDowntime(t *testing.T) {
+	tests := map[string]struct{ wasDown, isDown bool }{
+		"systemctl start nginx":                              {},
+		"systemctl restart cron":                             {},
+		"systemctl restart nginx":                            {wasDown: true},
+		"systemctl stop nginx; systemctl start nginx":        {wasDown: true},
+		"systemctl stop nginx; systemctl enable --now nginx": {wasDown: true},
+		"systemctl stop -- cron nginx.service":               {wasDown: true, isDown: true},
+		"systemctl disable --now nginx":                      {wasDown: true, isDown: true},
+	}
+	for script, tt := range tests {
+		t.Run(script, func(t *testing.T) {
+			f := newSSHFixture(t, fakes.Layout{Workers: 1})
+			m := f.cluster.Machine("ncn-w001")
+			m.SetUnit("nginx.service", fakes.Unit{})
+
+			_, err := f.runScript(t, script)
+
+			require.NoError(t, err)
+			failure := &lastFailure{TB: t}
+			m.AssertNoDowntime(failure, "nginx")
+			require.Equal(t, tt.wasDown, failure.text != "", failure.text)
+			require.Equal(t, tt.isDown, strings.Contains(failure.text, "still down"), failure.text)
+		})
+	}
+}
+
+// lastFailure records the failure of an assertion that is expected to fail.
+type lastFailure struct {
+	fakes.TB
+	text string
+}
+
+func (l *lastFailure) Errorf(format string, args ...any) { l.text = fmt.Sprintf(format, args...) }

@@ -117,6 +117,7 @@ type Machine interface {
 	CheckShutdownCommand(what string)
 	InstallPackage(data []byte) error
 	Iscsiadm(args []string, stderr io.Writer) (status int)
+	NoteUnitCommand(verb, unit string)
 	PullImage(image string) (id string, err error)
 	PulledImages() []string
 	RestartAPIServer()
