@@ -32,8 +32,8 @@ const (
 // A correct program removes a host in an [ncn.BeforeDisruption] action, and adds it in an
 // [ncn.Returned] action. [Cluster.AssertInService] reports a host that is still out of the pool.
 //
-// The checks read the same journal as Cluster.Check. A context from [AllowUnsafe] exempts a call. A
-// LoadBalancer is safe for concurrent use.
+// The checks read the same journal as Cluster.Check. A context from [AllowUnsafe] exempts a call of
+// Add or Remove, or one that stops a host. A LoadBalancer is safe for concurrent use.
 type LoadBalancer struct {
 	cluster *Cluster
 	name    string
@@ -138,8 +138,8 @@ func (b *LoadBalancer) listHosts(inPool bool) []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(b.inPool)), func(h string) bool { return b.inPool[h] != inPool })
 }
 
-// auditActions checks the actions that have started on a host since the last audit, during which
-// time its membership has not changed. Only the journal shows a Go action that makes no call.
+// auditActions checks the actions that have started on a host since its membership last changed.
+// It reads the journal, because a Go action may make no call to the fakes.
 func (b *LoadBalancer) auditActions(host string) {
 	for _, run := range b.cluster.loadNodeRuns(host) {
 		from := min(b.audited[run.Run], len(run.records))
@@ -197,8 +197,8 @@ func (b *LoadBalancer) checkMayRejoin(m *Machine) {
 		c.addViolation("I25", "cannot tell whether %s may rejoin the pool %s; pass the program's journal to "+
 			"Cluster.SetStoresForChecks", host, b.name)
 	} else if missing := c.listMissingSinceLastChange(host); len(missing) > 0 {
-		c.addViolation("I25", "%s was changed, and rejoins the pool %s although %s has not succeeded since",
-			host, b.name, strings.Join(missing, ", "))
+		c.addViolation("I25", "%s was changed, and rejoins the pool %s before these have succeeded: %s; "+
+			"add it in an ncn.Returned action", host, b.name, strings.Join(missing, ", "))
 	}
 }
 

@@ -96,14 +96,14 @@ func TestLoadBalancerReportsMistakes(t *testing.T) {
 				site.Checks = []ncn.Check{{Name: "http", Run: doNothing}}
 				require.NoError(t, ncn.Reboot(t.Context(), site.Host("host1")))
 			},
-			"host1 was changed, and rejoins the pool web although .*http",
+			"host1 was changed, and rejoins the pool web before .*http",
 		},
 		"rejoins in Booted, with only the built-in checks": {
 			func(t *testing.T, _ *fakes.Cluster, site *ncn.Site, lb *fakes.LoadBalancer) {
 				site.Actions = []ncn.Action{leave(lb), flash, poolAction("join", ncn.Booted, lb.Add)}
 				require.NoError(t, ncn.Maintain(t.Context(), site.Host("host1")))
 			},
-			"host1 was changed, and rejoins the pool web although .*services",
+			"host1 was changed, and rejoins the pool web before .*services",
 		},
 		"ended script rejoins after a failed check": {
 			func(t *testing.T, c *fakes.Cluster, site *ncn.Site, lb *fakes.LoadBalancer) {
@@ -114,7 +114,7 @@ func TestLoadBalancerReportsMistakes(t *testing.T) {
 				c.HandleCommand("action.lb.ended", lb.HandleAdd)
 				require.Error(t, ncn.Reboot(t.Context(), site.Host("host1")))
 			},
-			"host1 was changed, and rejoins the pool web although .*sensor",
+			"host1 was changed, and rejoins the pool web before .*sensor",
 		},
 		"rejoins after a failed job": {
 			func(t *testing.T, _ *fakes.Cluster, site *ncn.Site, lb *fakes.LoadBalancer) {
@@ -122,7 +122,7 @@ func TestLoadBalancerReportsMistakes(t *testing.T) {
 				require.Error(t, ncn.Maintain(t.Context(), site.Host("host1")))
 				require.NoError(t, lb.Add(t.Context(), "host1"))
 			},
-			"host1 was changed, and rejoins the pool web although .*sensor",
+			"host1 was changed, and rejoins the pool web before .*sensor",
 		},
 		"rejoins after a failed job and a power cycle": {
 			func(t *testing.T, _ *fakes.Cluster, site *ncn.Site, lb *fakes.LoadBalancer) {
@@ -132,7 +132,7 @@ func TestLoadBalancerReportsMistakes(t *testing.T) {
 				time.Sleep(time.Hour)
 				require.NoError(t, lb.Add(t.Context(), "host1"))
 			},
-			"host1 was changed, and rejoins the pool web although .*sensor",
+			"host1 was changed, and rejoins the pool web before .*sensor",
 		},
 		"rejoins while it is down": {
 			func(t *testing.T, c *fakes.Cluster, _ *ncn.Site, lb *fakes.LoadBalancer) {

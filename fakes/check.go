@@ -56,6 +56,7 @@ func (c *Cluster) RestrictWritesTo(names ...string) {
 //     must not cost Ceph its monitor quorum, or leave the OSDs of two nodes down or recovering.
 //   - I15: a node must not be stopped while it runs pods that a drain would evict.
 //   - I17: a node that the program has stopped must not be uncordoned before it has booted again.
+//   - I25: see [LoadBalancer].
 //
 // A node is stopped by any power command except "on", and by a reboot or shutdown command. The
 // fakes do not interpret scripts: your own command counts if its [CommandFunc] calls

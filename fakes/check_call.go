@@ -49,8 +49,8 @@ func readOnlyCallerOf(call Call) string {
 	return caller
 }
 
-// isOnProbePod reports whether the call is for a probe pod. Such a pod runs nothing, so its check
-// is recorded like any other.
+// isOnProbePod reports whether the call is for a probe pod. A check may create such a pod, because
+// it runs nothing.
 func isOnProbePod(call Call) bool { return strings.HasPrefix(call.Name, workload.ProbeNamespace+"/") }
 
 // suggestReadOnly ends a violation's text, because the fakes cannot tell what a script really does.

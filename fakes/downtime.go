@@ -104,7 +104,8 @@ func (m *Machine) measureUnit(name string) measurement {
 	}
 
 	result := newMeasurement(subject, *availability, m.cluster.clock.Now())
-	if m.listUnitStates()[name].restarts > 0 { // crashes have no timers, which would never run out
+	// Crashes are computed from the clock, because a timer for each would never let the cluster rest.
+	if m.listUnitStates()[name].restarts > 0 {
 		result.downtime = max(result.downtime, time.Nanosecond)
 	}
 	return result

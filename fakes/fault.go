@@ -3,6 +3,7 @@ package fakes
 import (
 	"context"
 	"fmt"
+	"strings"
 	"slices"
 	"time"
 
@@ -36,7 +37,17 @@ func (m Match) Times(n int) Match { m.Count = n; return m }
 func (m Match) After(n int) Match { m.Skip = n; return m }
 
 func (m Match) String() string {
-	return fmt.Sprintf("%s %s on %q after %d, %d times", m.Op, m.Name, m.Host, m.Skip, m.Count)
+	text := strings.TrimSpace(string(m.Op) + " " + m.Name)
+	if m.Host != "" {
+		text += " on " + m.Host
+	}
+	if m.Skip > 0 {
+		text += fmt.Sprintf(" after %d such calls", m.Skip)
+	}
+	if m.Count > 1 {
+		text += fmt.Sprintf(", %d times", m.Count)
+	}
+	return text
 }
 
 func (m Match) selects(call Call) bool {

@@ -19,17 +19,18 @@ import (
 // It first runs the program without a kill. Then, for each step, it runs the program on a new
 // cluster, kills it after the step's work but before the journal has the result, and calls it
 // again. It also calls the program again after it has finished. The second call must succeed, and
-// every node must have been booted and reinstalled as often as without the kill. If that run left
-// the cluster in service, so must this one. The only accepted error is
-// [lifecycle.ErrNeedsAttention], with which a job refuses to repeat a one-shot step.
+// every node must have been booted and reinstalled as often as without the kill. If the cluster
+// passed [Cluster.AssertInService] without a kill, it must pass after each kill too. The only
+// accepted error is [lifecycle.ErrNeedsAttention], with which a job refuses to repeat a one-shot
+// step.
 //
 // If a node is down or about to go down at the kill, the second call comes after the time of a
 // boot. Otherwise, a repeated reboot would merge with the first one.
 //
 // newCluster is called for one cluster at a time, and should pass its argument to [NewCluster]. To
 // add assertions for each cluster, register them with that argument's Cleanup. Each call of program
-// gets a new [Cluster.Site], and must keep its Journal. A program that changes nothing fails the
-// test. AssertSurvivesKills stops at the first kill that fails, and names its step.
+// gets a new [Cluster.Site], and must not replace its Journal. A program that changes nothing fails
+// the test. AssertSurvivesKills stops at the first kill that fails, and names its step.
 //
 // The time grows with the square of the number of nodes that the program changes, so use two.
 func AssertSurvivesKills(tb TB, newCluster func(TB) *Cluster, program func(context.Context, *ncn.Site) error) {
@@ -143,7 +144,7 @@ func (k *killTest) killAndRepeat(r *killRound, step killPoint) {
 		step = k.steps[len(k.steps)-1]
 	}
 	if !slices.Contains(first.steps, step) {
-		r.Errorf("the kill never struck, because the program returned %v before that step; each call of "+
+		r.Errorf("the program was not killed, because it returned %v before that step; each call of "+
 			"newCluster must return a new cluster, on which the program runs the same steps", err)
 		return
 	}

@@ -221,7 +221,7 @@ func TestKillThatNeverStrikesFailsTheTest(t *testing.T) {
 		return ncn.Reboot(ctx, s.Host("worker1"), ncn.WithID("ticket"))
 	})
 
-	require.Contains(t, failures, "the kill never struck")
+	require.Contains(t, failures, "the program was not killed")
 }
 
 func TestKillsRunTheAssertionsOfEachCluster(t *testing.T) {
