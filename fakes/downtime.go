@@ -104,7 +104,7 @@ func (m *Machine) measureUnit(name string) measurement {
 	}
 
 	result := newMeasurement(subject, *availability, m.cluster.clock.Now())
-	// Crashes are computed from the clock, because a timer for each would never let the cluster rest.
+	// Crashes are computed from the clock, because their timers would never run out.
 	if m.listUnitStates()[name].restarts > 0 {
 		result.downtime = max(result.downtime, time.Nanosecond)
 	}

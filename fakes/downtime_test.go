@@ -93,8 +93,11 @@ func TestDowntimeOfAUnit(t *testing.T) {
 		change func(*fakes.Machine)
 		want   time.Duration
 	}{
-		"nothing":                    {func(*fakes.Machine) {}, 0},
-		"another unit":               {func(m *fakes.Machine) { m.SetUnit("cron.service", fakes.Unit{Fails: true}) }, 0},
+		"nothing": {func(*fakes.Machine) {}, 0},
+		"another unit": {
+			func(m *fakes.Machine) { m.SetUnit("cron.service", fakes.Unit{Fails: true}) },
+			0,
+		},
 		"reboot":                     {(*fakes.Machine).Reboot, 2 * time.Minute},
 		"power loss":                 {(*fakes.Machine).Crash, time.Hour},
 		"restart":                    {func(m *fakes.Machine) { m.SetUnit(nginx, fakes.Unit{}) }, time.Nanosecond},

@@ -3,8 +3,8 @@ package fakes
 import (
 	"context"
 	"fmt"
-	"strings"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/ncnkit/lifecycle"
