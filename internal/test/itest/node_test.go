@@ -167,7 +167,8 @@ func (n *node) installPrograms(t *testing.T, bin, actual string) {
 		// The output of LVM 2.03.16 for a physical volume without a volume group.
 		"pvs": "#!/bin/sh\necho '           '\n",
 		// The node must not touch this machine's services.
-		"systemctl": "#!/bin/sh\ncase $1 in is-*) exit 3 ;; esac\nprintf '%s\\n' \"systemctl $*\" >>" + log + "\n",
+		"systemctl": "#!/bin/sh\ncase $1 in is-*) exit 3 ;; list-units) exit ;; esac\n" +
+			"printf '%s\\n' \"systemctl $*\" >>" + log + "\n",
 	}
 	for name, text := range standIns {
 		require.NoError(t, os.WriteFile(bin+"/"+name, []byte(text), 0o755))
