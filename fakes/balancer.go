@@ -230,8 +230,11 @@ func (c *Cluster) listMissingAfterChange(runs []nodeRun) (missing []string) {
 	for i, run := range runs {
 		isForced := parseStopRequest(run.records[0].Plan.Args).Force != ""
 		isUnlocked := run.Kind == "ncn.unlock" && run.State == lifecycle.StateDone
+		if isForced && isUnlocked {
+			return nil
+		}
 		missing = c.listMissingVerifications(runs[:i+1])
-		if len(missing) == 0 || isForced && isUnlocked {
+		if len(missing) == 0 {
 			return nil
 		}
 	}

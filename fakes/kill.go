@@ -102,7 +102,8 @@ func timeToFinishReboots(c *Cluster) time.Duration {
 func (k *killTest) runRound(situation string, run func(*killRound)) (hasPassed bool) {
 	k.tb.Helper()
 	r := &killRound{}
-	defer func() { // also if a handler calls t.Fatal
+	// The report is deferred, because a handler's t.Fatal ends the goroutine.
+	defer func() {
 		k.tb.Helper()
 		failures := r.finish()
 		for _, failure := range failures {
@@ -163,7 +164,12 @@ func (k *killTest) killAndRepeat(r *killRound, step killPoint) {
 // compareCounts compares each node with the uninterrupted run. A program that has not finished may
 // have done less.
 func (k *killTest) compareCounts(r *killRound, hasFinished bool) {
-	differs := func(got, want int) bool { return got > want || got < want && hasFinished }
+	differs := func(got, want int) bool {
+		if hasFinished {
+			return got != want
+		}
+		return got > want
+	}
 	counts := countBoots(r.cluster)
 	for _, m := range r.cluster.Machines() {
 		got, want := counts[m.Name()], k.counts[m.Name()]

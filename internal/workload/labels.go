@@ -38,8 +38,11 @@ type matchLabels map[string]string
 // readMatchLabels returns the labels of the workload's selector, which is immutable in apps/v1.
 func readMatchLabels(ctx context.Context, api kube.API, w Workload) (matchLabels, error) {
 	found, err := api.Objects(ctx, w.objectQuery())
-	if err != nil || len(found) == 0 || found[0].UID != w.UID {
+	if err != nil {
 		return nil, err
+	}
+	if isGone := len(found) == 0 || found[0].UID != w.UID; isGone {
+		return nil, nil
 	}
 
 	var body struct {
