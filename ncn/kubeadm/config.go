@@ -2,14 +2,20 @@ package kubeadm
 
 import (
 	"encoding/json"
+	"fmt"
 	"net/netip"
 	"strings"
+	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
 type object = map[string]any
+
+// masterJoinTimeout limits each of kubeadm's waits. By default, kubeadm gives up if the new etcd
+// member is not in sync after two minutes.
+const masterJoinTimeout = 10 * time.Minute
 
 // configuration returns the kubeadm JoinConfiguration as one line. It contains secrets.
 func (j join) configuration(inv invitation, hasSocket bool) []byte {
@@ -46,9 +52,9 @@ func (j join) configuration(inv invitation, hasSocket bool) []byte {
 		config["controlPlane"] = object{
 			"certificateKey": inv.certificateKey.Reveal(), "localAPIEndpoint": j.localAPIEndpoint(),
 		}
-		// By default, kubeadm gives up if the new etcd member is not in sync after two minutes.
+		timeout := fmt.Sprintf("%.0fm", masterJoinTimeout.Minutes())
 		config["timeouts"] = object{
-			"etcdAPICall": "10m", "tlsBootstrap": "10m", "controlPlaneComponentHealthCheck": "10m",
+			"etcdAPICall": timeout, "tlsBootstrap": timeout, "controlPlaneComponentHealthCheck": timeout,
 		}
 	}
 	line, _ := json.Marshal(config) // strings and numbers cannot fail

@@ -73,6 +73,7 @@ func TestSettingsThatAJoinWouldDropAreLosses(t *testing.T) {
 			pod: "etcd", from: "feature-gates=InitialCorruptCheck", to: "experimental-initial-corrupt-check",
 		},
 		"a port by number": {from: "port: probe-port", to: "port: 8443"},
+		"an earlier join":  {from: "Threshold: 24", to: "Threshold: 60"}, // from the join's timeout of 10m
 
 		"a removed flag":     {from: next + "--allow-privileged=true", lost: "--allow-privileged"},
 		"a removed extraArg": {from: next + "--oidc-client-id=hunter2", lost: "--oidc-client-id"},

@@ -3,6 +3,7 @@ package kubeadm
 import (
 	"cmp"
 	"fmt"
+	"time"
 )
 
 // probe is a liveness, readiness or startup probe of a container.
@@ -23,6 +24,14 @@ var currentProbePaths = map[string]string{
 	"kube-scheduler /healthz":                        "/livez",
 }
 
+// kubeadm derives the failure threshold of the startup probes from its timeout for the control
+// plane, which is not in the ConfigMap kubeadm-config (kubernetes, cmd/kubeadm/app/util/staticpod).
+const (
+	startupProbePeriod      = 10 * time.Second
+	defaultStartupThreshold = int(4 * time.Minute / startupProbePeriod)
+	joinStartupThreshold    = int(masterJoinTimeout / startupProbePeriod)
+)
+
 // addProbes adds the probes in a form that does not depend on the kubeadm that wrote them, because
 // a node's kubeadm is upgraded before its manifests.
 func (plane controlPlane) addProbes(pod string, c container) {
@@ -32,6 +41,10 @@ func (plane controlPlane) addProbes(pod string, c container) {
 			Other:   map[string]any{"failureThreshold": 3, "periodSeconds": 1, "timeoutSeconds": 15},
 		}
 		c.Readiness.Request.Path = "/readyz"
+	}
+
+	if c.Startup != nil && c.Startup.Other["failureThreshold"] == joinStartupThreshold { // after an earlier rebuild
+		c.Startup.Other["failureThreshold"] = defaultStartupThreshold
 	}
 
 	for kind, p := range map[string]*probe{"liveness": c.Liveness, "readiness": c.Readiness, "startup": c.Startup} {

@@ -103,6 +103,8 @@ func TestServerMaster(t *testing.T) {
 	first := slices.DeleteFunc(versionsUpTo(l.readNode(t).Version), isOld)[0]
 	require.Empty(t, first.Status.NodeInfo.BootID, "the kubelet has created the Node")
 	require.True(t, first.Spec.Unschedulable)
+
+	l.runNcnctl(t, "rebuild n1 --dry-run --accept restart=lab") // the join's own manifests have no losses
 	l.requireBootsFromEachDisk(t)
 }
 

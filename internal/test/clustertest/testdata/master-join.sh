@@ -20,6 +20,6 @@ apiVersion: kubeadm.k8s.io/v1beta4
 kind: JoinConfiguration
 discovery: {bootstrapToken: {apiServerEndpoint: "10.77.0.1:6443", token: "$token", unsafeSkipCAVerification: true}}
 controlPlane: {certificateKey: "$key"}
-timeouts: {etcdAPICall: 20m, tlsBootstrap: 20m, controlPlaneComponentHealthCheck: 20m}
+timeouts: {etcdAPICall: 20m, tlsBootstrap: 20m, controlPlaneComponentHealthCheck: 10m}
 END
 kubeadm join --config /run/join.yaml >/dev/console 2>&1
