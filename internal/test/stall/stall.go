@@ -13,10 +13,11 @@ import (
 	"github.com/ncnkit/lifecycle/internal/clock"
 )
 
-// limit is how long a guest may leave its files unchanged.
-const limit = 5 * time.Minute
+// limit is how long a guest may leave its files unchanged. Planning changes none of them, and may
+// take ten minutes.
+const limit = 11 * time.Minute
 
-// Watch returns a context that ends when no file that matches the patterns has changed for five
+// Watch returns a context that ends when no file that matches the patterns has changed for 11
 // minutes, or when the parent ends. The files are a guest's console and disks; the patterns are
 // those of [filepath.Match]. After a stall, [context.Cause] names the patterns.
 func Watch(parent context.Context, patterns ...string) context.Context {

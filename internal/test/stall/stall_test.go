@@ -30,8 +30,8 @@ func TestSlowGuestGetsTimeUntilItStalls(t *testing.T) {
 				require.NoError(t, os.WriteFile(file, nil, 0o600))
 
 				// The guest writes just often enough, for two hours.
-				for n := range 30 {
-					time.Sleep(4 * time.Minute)
+				for n := range 12 {
+					time.Sleep(10 * time.Minute)
 					synctest.Wait()
 					require.NoError(t, ctx.Err())
 					require.NoError(t, write(file, n+1))
@@ -43,7 +43,7 @@ func TestSlowGuestGetsTimeUntilItStalls(t *testing.T) {
 				require.NoError(t, os.WriteFile(filepath.Join(dir, "other"), nil, 0o600))
 				<-ctx.Done()
 
-				require.Equal(t, 5*time.Minute+time.Second, time.Since(lastWrite), "one poll sees the write")
+				require.Equal(t, 11*time.Minute+time.Second, time.Since(lastWrite), "one poll sees the write")
 				require.ErrorContains(t, context.Cause(ctx), pattern)
 			})
 		})

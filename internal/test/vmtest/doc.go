@@ -7,7 +7,7 @@
 // This first builds and caches the images with images.sh, which needs root on Debian. Without
 // images, the tests are skipped. Each node is installed once, and every scenario starts from that
 // snapshot. A node needs 640 MiB of memory, and no KVM. A scenario fails if its node writes nothing
-// to its console or disks for five minutes.
+// to its console or disks for 11 minutes.
 //
 // A fake cluster provides the inventory, boot parameters, Kubernetes, etcd and Ceph. Its invariants
 // ([fakes.Cluster.Check]) and injected faults also apply to the virtual node.
