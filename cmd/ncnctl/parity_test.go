@@ -234,11 +234,7 @@ func TestAllEntryPointsHaveEqualEffects(t *testing.T) {
 					want = detour{flashes: r.flashes, state: r.state}
 				}
 				assert.Equal(t, want, detour{got.Repair, got.Flashes, got.State})
-				// A leftover probe pod only warns. A pre-rebuild accepts a dead node, which
-				// cannot list its inhibitors, and the wipe checks them again.
-				isTolerated := faultyStep == "final-probe" ||
-					(r.spec.Op == ncn.OpPreRebuild && faultyStep == "check-inhibitors")
-				failsJob := faultyStep != "" && !isTolerated
+				failsJob := faultyStep != "" && faultyStep != "final-probe" // a leftover probe pod only warns
 				assert.Equal(t, failsJob, got.WasContinued)
 				assert.Equal(t, r.installs, got.Installs)
 				runsCheck := isDetour || slices.Contains(steps, "check-fabric")
