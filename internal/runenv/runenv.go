@@ -64,6 +64,10 @@ type ConcurrentWithStep struct{}
 // distinguishes these calls.
 type ReservationKey struct{}
 
+// BeforeQueueKey is the context key for a func(writer string) that each writer of the lock table
+// calls before it queues. Simulations use it to order the writers that arrive at once.
+type BeforeQueueKey struct{}
+
 // CheckInterrupt returns an error if a wait or a transfer should end early; both poll it. It acts
 // as a safe point while the step in ctx is only reading, or is making a change that it can abandon,
 // such as a backup. Anywhere else, or once ctx is done, it returns nil.

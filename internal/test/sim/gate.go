@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
@@ -161,6 +162,12 @@ func (s *simulator) waitForRelease(ctx context.Context, call *blockedCall) (call
 		kind = lifecycle.Unknown
 	}
 	return callOutcome{}, lifecycle.Wrap(kind.Errorf("no response: %w", ctx.Err()), call.host)
+}
+
+// staggerWriter delays each writer of the lock table by a different time. Otherwise, the order of
+// goroutines would decide between those that queue at once.
+func (s *simulator) staggerWriter(writer string) {
+	time.Sleep(time.Duration(s.randFor("queue " + writer).Int64N(int64(time.Millisecond))))
 }
 
 func (s *simulator) removeBlockedCall(call *blockedCall) {

@@ -13,6 +13,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/internal/engine"
+	"github.com/ncnkit/lifecycle/internal/runenv"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/ncn/csm"
@@ -124,6 +125,7 @@ func (s *simulator) startProcessWithWork(ctx context.Context, work Work) *Proces
 	s.mu.Unlock()
 
 	ctx, p.cancel = context.WithCancel(ctx)
+	ctx = context.WithValue(ctx, runenv.BeforeQueueKey{}, s.staggerWriter)
 	p.ctx = context.WithValue(ctx, processKey{}, p)
 	p.mem = s.cluster.Journal().Process(p.Name)
 	p.Journal = gatedJournal{p}

@@ -20,6 +20,8 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/blockdev"
+	"github.com/ncnkit/lifecycle/internal/disruption"
+	"github.com/ncnkit/lifecycle/internal/jobscope"
 	"github.com/ncnkit/lifecycle/internal/test/level"
 	"github.com/ncnkit/lifecycle/internal/test/sim"
 	"github.com/ncnkit/lifecycle/job/rollout"
@@ -395,6 +397,32 @@ func TestRunWithAProbePodReplays(t *testing.T) {
 
 	require.True(t, slices.ContainsFunc(first.Trace, createsProbePod), "no probe pod was created")
 	require.Equal(t, first.Hash, second.Hash, firstDifference(first, second))
+}
+
+// The runs of a job that is stopped all wake at once, and queue for the lock table.
+func TestWritersThatQueueAtOnceReplay(t *testing.T) {
+	nodes := strings.Fields("a b c d e f g h")
+	orderOfWrites := func() (order []string) {
+		sim.Check(t, sim.Config{Seed: 1, Work: func(ctx context.Context, p *sim.Process) error {
+			stop, cancel := context.WithTimeout(ctx, time.Second)
+			defer cancel()
+			return p.ForEachHost(jobscope.New(ctx), nodes, len(nodes), func(ctx context.Context, node string) error {
+				<-stop.Done()
+				_, err := disruption.Update(ctx, p.Cluster.Kube(), node, func(*disruption.Table) error {
+					order = append(order, node)
+					return nil
+				})
+				return err
+			})
+		}})
+		return order
+	}
+
+	first := orderOfWrites()
+	require.ElementsMatch(t, nodes, first)
+	for range 20 {
+		require.Equal(t, first, orderOfWrites())
+	}
 }
 
 func firstDifference(a, b sim.Result) string {
