@@ -230,7 +230,9 @@ func (w wipeFixture) waitForWipeStatus(t *testing.T) string {
 		last = result.Stdout
 		ended := regexp.MustCompile(`(?m)^(refused|failed|done)`).MatchString(last)
 		alive := strings.Contains(last, "alive\n")
-		hasVanished := strings.Contains(last, "pid ") && !ended && !alive
+		// The status can miss a process that is just writing its first line. A run then asks again.
+		isStarting := regexp.MustCompile(`(?m)^pid \d+\nend$`).MatchString(last)
+		hasVanished := strings.Contains(last, "pid ") && !ended && !alive && !isStarting
 		if result.Kind != "" || hasVanished {
 			wrong = append(wrong, fmt.Sprintf("%+v", result))
 		}
